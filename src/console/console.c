@@ -9,6 +9,7 @@
     X(charts, css) \
     X(components, css) \
     X(components, js) \
+    X(csv, js) \
     X(destination, js) \
     X(dialog, js) \
     X(dom, js) \
@@ -28,6 +29,7 @@
     X(logo, svg) \
     X(main, js) \
     X(overview, js) \
+    X(page_groups, js) \
     X(period, js) \
     X(persons, js) \
     X(pipeline_forms, js) \
@@ -40,6 +42,7 @@
     X(result, js) \
     X(route, js) \
     X(saved, js) \
+    X(saved_reports, js) \
     X(setup, js) \
     X(shared, js) \
     X(traffic, js)

@@ -1,7 +1,7 @@
 // The pages about a project's own data. Every expected number follows from the few events below.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MARKUP, audit, click, dialog, open, page, post, rowCount, rows, see, server, until } from './fixture.mjs';
+import { MARKUP, audit, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, until } from './fixture.mjs';
 
 const WEEK = 'from=2025-03-24&to=2025-03-30'; // Berlin changes to summer time on its last day
 
@@ -339,6 +339,104 @@ export function analyticsTests() {
     await click('Turn on', dialog);
     await see("cookieless_mode: 'always'");
     assert.equal(await hint('journal'), null);
+  });
+
+  test('conversion rates name their divisor, and tables download as text', async () => {
+    await post('/batch', { api_key: await server.project('store'), batch: [
+      ...['a', 'b', 'c', 'd', 'e'].map((user, at) =>
+        view(user, '24T10:00', `/orders/${at}`, { $session_id: user, utm_campaign: at < 4 ? '=1+1' : '007' })),
+      ...['a', 'e'].map((user) => event('signup', user, '24T10:01', { $session_id: user, plan: 'a,"b"', seats: -2 })),
+      event('$exception', '0195c7a0-0000-4000-8000-000000000001', '24T10:00', { $process_person_profile: false, $lib: 'posthog-node' }),
+    ] });
+    await server.cli('wait');
+    await open(`projects/store?${WEEK}`);
+    await shows(cells('Events'), ['signup', '2', '2', '40%', '$exception', '0', '1', '–']);
+    assert.match(await downloaded('Download traffic chart CSV'), /\n"current","2025-03-24",5,5,5,[^]*\n"previous","2025-03-17",0,/);
+    await click('signup');
+    await shows(cells('Campaigns'), ['007', '1', '1', '100%', '=1+1', '1', '1', '25%']);
+    await shows(cells('Events'), ['signup', '2', '2', '40%']);
+    await see('the share of the 5 persons with any event');
+    assert.equal(await downloaded('Download campaigns CSV'),
+      '\ufeff"value","visitors","count","conversion_percent"\n"\'007",1,1,100\n"\'=1+1",1,1,25\n');
+    await audit('conversions');
+  });
+
+  test('the last result stays, marked as loading, until the next arrives', async () => {
+    await follow('Saved');
+    await see('No saved reports');
+    const held = Promise.withResolvers();
+    await page.route(/traffic$/, (route) => held.promise.then(() => route.continue()));
+    await follow('Traffic');
+    await click('Remove filter: Event is signup');
+    await page.locator('.result > .loading').waitFor();
+    await visitors('2');
+    held.resolve();
+    await visitors('5');
+    assert.equal(await page.locator('.loading').count(), 0);
+    await page.unrouteAll();
+  });
+
+  test('reports are saved, shown as charts, opened and deleted', async () => {
+    async function save(name, route, replace) {
+      if (route) await open(`projects/store/${route}`);
+      await click('Save');
+      await page.getByLabel('Name', { exact: true }).fill(name);
+      await page.getByLabel('Replace').setChecked(Boolean(replace));
+      await click('Save report');
+      await dialog.waitFor({ state: 'detached' });
+    }
+    const stored = async (name) => (await server.api('/api/v1/projects/store/saved-reports')).reports.find((each) => each.name === name);
+    await save('Site');
+    await save('Seats', `trends?event=signup&count=mean&of=seats&breakdown=plan&${WEEK}`);
+    await save(MARKUP, `funnels?step=$pageview&step=signup&step1:is_not.utm_campaign=007&window=600&${WEEK}`);
+    await save('Recent', 'trends');
+    const { request: recent } = await stored('Recent');
+    assert.deepEqual([recent.days, recent.from, recent.to], [30, undefined, undefined]);
+    await server.cli('saved-report', 'save', 'store', 'Returns', 'retention', '--request', '{"to":"2025-03-26","days":3}');
+
+    let [running, most] = [0, 0];
+    await page.route(/\/(traffic|trend|funnel|retention)$/, async (route) => {
+      most = Math.max(most, ++running);
+      const response = await route.fetch();
+      running--;
+      await route.fulfill({ response });
+    });
+    await follow('Saved');
+    for (const text of ['25% converted: 1 of 4', 'Mean of seats per day', 'Trend · Last 30 days', 'Retention · 2025-03-24 to']) await see(text);
+    await visitors('5');
+    await audit('saved');
+    await page.unrouteAll();
+    assert.equal(most, 2);
+    for (const [name, label, table] of [['Seats', 'trend chart', 'points'], ['Seats', 'trend totals', 'totals'],
+      ['Returns', 'retention', 'cohorts'], ['Site', 'traffic totals', 'totals']]) {
+      assert.equal(await downloaded(`Download ${label} CSV`),
+        await server.cli('saved-report', 'run', 'store', name, '--format', 'spreadsheet', '--table', table));
+    }
+    assert.match(await downloaded('Download funnel CSV'), /\n,2,"signup",1,25,3,60\n$/);
+    await click('Delete Recent');
+    await click('Delete report');
+    await shows(page.locator('article h2 a'), [MARKUP, 'Returns', 'Seats', 'Site']);
+
+    const { request } = await stored(MARKUP);
+    await follow(MARKUP);
+    await choose('Period', 'All time');
+    await page.waitForURL(/range=all/);
+    await save(MARKUP, null, true);
+    delete request.to;
+    assert.deepEqual((await stored(MARKUP)).request, { ...request, from: '2025-03-01' });
+  });
+
+  test('page groups are edited as lines', async () => {
+    await open('projects/store/setup');
+    await click('Edit page groups');
+    await page.getByLabel('Patterns').fill('/orders/{id}');
+    await click('Save page groups');
+    await see('as in /orders/:id', dialog);
+    await audit('page-groups');
+    await page.getByLabel('Patterns').fill(' /orders/:id\n\n/docs/*\n');
+    await click('Save page groups');
+    await see('/docs/*', page.locator('main'));
+    assert.deepEqual((await server.api('/api/v1/projects/store')).page_groups, ['/orders/:id', '/docs/*']);
   });
 
   test('a query is saved and linked, and a draft is never lost', async () => {

@@ -1,11 +1,12 @@
 // What traffic, trends, funnels and retention share: the toolbar, the request and the notes around the result.
 import { can, isShared, report } from './api.js';
 import { button, empty, failure, link, loading, named } from './components.js';
-import { div, replace } from './dom.js';
+import { div, h, replace } from './dom.js';
 import { askFilter, filterAddition, filterChips, filterFields, filtersIn } from './filters.js';
 import { count } from './format.js';
 import { period, periodPicker } from './period.js';
 import { routeParams, setParams, withParams } from './route.js';
+import { saveReport } from './saved.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./dom.js').Content} Content */
@@ -20,19 +21,40 @@ export const noEventsYet = (project, hint) =>
 
 export const nothingFound = () => empty('No matching events', 'Try a longer period or fewer filters.');
 
-/** @param {string} project @param {Json} result */
-const footnote = (project, { sql, exclusions, delivery: { pending, quarantined = 0, error } }) => div('footnote',
+/** What each report last showed. @type {Map<string, { controls?: Element, result: Element[] }>} */
+const shown = new Map();
+
+export const forgetResults = () => shown.clear();
+
+/** @param {string} project @param {string} name @param {Element} output @param {Element} [controls] */
+export const rememberResult = (project, name, output, controls) => shown.set(`${project}/${name}`, { controls, result: [...output.children] });
+
+/**
+ * An inert copy that stands in for a report while it loads.
+ * @param {string} project @param {string} name @param {boolean} [withControls]
+ */
+export function lastResult(project, name, withControls) {
+  const last = shown.get(`${project}/${name}`);
+  const copies = last && [withControls ? last.controls : undefined, ...last.result].map((element) => element?.cloneNode(true));
+  return [copies && h('div', { class: 'stack', inert: true, 'aria-hidden': 'true' }, copies), loading()];
+}
+
+/** @param {Json} result @param {Content} [links] */
+export const footnote = ({ exclusions, delivery: { pending, quarantined = 0, error } }, links) => div('footnote',
   div('muted',
     exclusions.length > 0 && `This project excludes some ${LIST.format(exclusions)} from its reports. `,
     pending > quarantined && `${count(pending - quarantined, 'event')} not included yet. ${error ? `${error} ` : ''}`,
     quarantined > 0 && `${count(quarantined, 'event')} in quarantine and not included.`),
-  div('row', can('project:manage') && link('Exclusions', `projects/${project}/setup`),
-    sql && link('Open as SQL', withParams(`query/${project}`, { sql }))));
+  links);
 
-/** @param {Json} result @param {Update} update */
-const sampleNote = ({ sample_share: share }, update) => share < 1 && div('footnote',
+/** @param {string} project @param {Json} result */
+const footLinks = (project, { sql }) => div('row', can('project:manage') && link('Exclusions and page groups', `projects/${project}/setup`),
+  sql && link('Open as SQL', withParams(`query/${project}`, { sql })));
+
+/** @param {Json} result @param {Update} [update] */
+export const sampleNote = ({ sample_share: share }, update) => share < 1 && div('footnote',
   div('muted', `Estimated from a sample of ${Number((100 * share).toPrecision(3))}% of persons.`),
-  !isShared && button('Count exactly', () => update({ exact: '1' })));
+  update && !isShared && button('Count exactly', () => update({ exact: '1' })));
 
 /**
  * A page that shows the result of one operation for the parameters in the URL.
@@ -41,13 +63,14 @@ const sampleNote = ({ sample_share: share }, update) => share < 1 && div('footno
  * @param {string} page.operation
  * @param {(params: URLSearchParams) => Json} page.request Its fields other than the period and the filters.
  * @param {Omit<Parameters<typeof askFilter>[2], 'title'>} page.filters
+ * @param {typeof report} [page.load] Replaces the single request.
  * @param {Content} [page.status] Shown in the toolbar.
  * @param {(params: URLSearchParams, update: Update) => Content} [page.controls]
  * @param {(result: Json, params: URLSearchParams, update: Update, request: Json) => Content} page.render
  */
 export function analysis(signal, project, page) {
   const controls = div('stack');
-  const output = div('stack result', loading());
+  const output = div('stack result', lastResult(project, page.operation));
   let running = new AbortController();
   /** @type {{ body: string, result: Json } | undefined} */
   let latest;
@@ -60,29 +83,32 @@ export function analysis(signal, project, page) {
     if (focused) /** @type {HTMLElement | null} */ (region.querySelector(`[data-control="${CSS.escape(focused)}"]`))?.focus();
   }
 
-  /** @param {boolean} [fresh] Whether to repeat an unchanged request. */
-  async function load(fresh) {
+  /** @param {URLSearchParams} params */
+  const requestOf = (params) => ({ ...period(params), ...filterFields(params), ...page.request(params), exact: params.has('exact') || undefined });
+
+  /** @param {boolean} [fresh] Whether to repeat an unchanged request. @param {boolean} [quiet] Whether to hide that it loads. */
+  async function load(fresh, quiet) {
     clearTimeout(timer);
     running.abort();
     running = new AbortController();
     const current = AbortSignal.any([signal, running.signal]);
     const params = routeParams();
-    const request = { ...period(params), ...filterFields(params), ...page.request(params), exact: params.has('exact') || undefined };
+    const request = requestOf(params);
     const body = JSON.stringify(request);
-    output.ariaBusy = String(!fresh);
+    if (!quiet && !output.querySelector('.loading')) output.append(loading());
     try {
-      const result = !fresh && latest?.body === body ? latest.result : await report(project, page.operation, request, current);
+      const result = !fresh && latest?.body === body ? latest.result : await (page.load ?? report)(project, page.operation, request, current);
       if (current.aborted) return;
       latest = { body, result };
-      redraw(output, sampleNote(result, update), page.render(result, params, update, request), footnote(project, result));
+      redraw(output, sampleNote(result, update), page.render(result, params, update, request), footnote(result, footLinks(project, result)));
+      rememberResult(project, page.operation, output, controls);
       // Analyses are too costly to repeat, except while a project waits for its first event.
-      if (!result.delivery.last_success) timer = setTimeout(() => signal.aborted || load(true), WAITING_REFRESH_MS);
+      if (!result.delivery.last_success) timer = setTimeout(() => signal.aborted || load(true, true), WAITING_REFRESH_MS);
     } catch (error) {
       if (current.aborted) return;
       replace(output, failure(error, () => load(true)),
         params.has('exact') && button('Allow a sample', () => update({ exact: '' })));
     }
-    output.ariaBusy = null;
   }
 
   function draw() {
@@ -91,6 +117,7 @@ export function analysis(signal, project, page) {
       (filter) => update(filterAddition(params, filter)));
     const picker = periodPicker(signal, project, params, update);
     picker.append(named('refresh', button('Refresh', () => load(true))));
+    if (can('project:manage')) picker.append(named('save', button('Save', () => saveReport(project, page.operation, requestOf(params)))));
     redraw(controls,
       div('toolbar', div('row', named('filter', button('Add filter', addFilter)),
         filterChips(filtersIn(params, 'filter', 'person'), page.filters.labels, update), page.status), picker),

@@ -3,6 +3,7 @@ import { analysis, noEventsYet, nothingFound } from './analysis.js';
 import { api, isShared, projectPath, report } from './api.js';
 import { SERIES_MAX, bar, groupBy, intervalChart } from './chart.js';
 import { button, card, empty, field, link, named, select, table } from './components.js';
+import { csvButton } from './csv.js';
 import { ask, showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 import { personRoute } from './events.js';
@@ -164,7 +165,8 @@ function trend(catalog, result, params) {
   /** @param {string} name @returns {import('./components.js').Column} */
   const column = (name) => [capitalize(name), (row) => amount(row[name]), 'number'];
   return [
-    card({ title: event, note: `${capitalize(measure)}${sum ? ` of ${sum}` : ''} per ${interval}` },
+    card({ title: event, note: `${capitalize(measure)}${sum ? ` of ${sum}` : ''} per ${interval}`,
+      actions: [csvButton('trend chart', result.points, 'Chart CSV'), csvButton('trend totals', result.totals, 'Totals CSV')] },
       intervalChart(starts, interval, series, currentInterval(starts, params), measure === 'mean' ? amount : undefined),
       table([
         [params.has('profile') ? profileLabel(property) : SESSION_LABELS.get(property) ?? catalog.labels.get(property) ?? property,
@@ -231,7 +233,7 @@ async function showDropped({ signal, project }, request, { value, step }) {
   showDetails(`Dropped off before step ${step}`, [
     div('muted', `${ids.length < dropped ? `${ids.length} of ` : ''}${count(dropped, 'person')}`),
     h('ul', { class: 'ids' }, ids.map((id) => h('li', {}, link(id, personRoute(project, id))))),
-  ]);
+  ], csvButton('dropped persons', ids.map((id) => ({ distinct_id: id }))));
 }
 
 /** @param {Catalog} catalog @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
@@ -239,7 +241,8 @@ function funnel(catalog, [value, steps], params, request) {
   const entered = steps[0].persons;
   const converted = steps[steps.length - 1].persons;
   const note = `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, 'person')}`;
-  return card({ title: groupName(value, 'All persons', params), note }, h('ol', { class: 'funnel' }, steps.map((row, at) => {
+  const actions = csvButton('funnel', steps);
+  return card({ title: groupName(value, 'All persons', params), note, actions }, h('ol', { class: 'funnel' }, steps.map((row, at) => {
     const { event, persons, dropped, median_seconds: median } = row;
     const filters = [...(at ? [] : filtersIn(params, 'filter')), ...stepFilters(params, at)];
     const lost = at > 0 && `${number(dropped)} dropped off (${percent(dropped, steps[at - 1].persons)})`;
@@ -253,6 +256,13 @@ function funnel(catalog, [value, steps], params, request) {
   })));
 }
 
+/** @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request */
+function funnelCards(catalog, result, params, request) {
+  const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
+  if (funnels.length === 0) return div('card', nothingFound());
+  return [div(funnels.length > 1 ? 'halves' : 'stack', funnels.map((group) => funnel(catalog, group, params, request))), omitted(result)];
+}
+
 export const funnelsTab = withCatalog((catalog) => ({
   operation: 'funnel',
   filterNote: 'A property is that of the first step. Each step also has its own filters.',
@@ -263,17 +273,14 @@ export const funnelsTab = withCatalog((catalog) => ({
   },
   controls(params, update) {
     const steps = stepsOf(catalog, params);
+    const within = params.get('window') ?? DEFAULT_WINDOW;
     const next = catalog.names.find((name) => !steps.includes(name) && !isFromSdk(name)) ?? catalog.names[0];
     return builder(catalog, params, update,
       div('steps', steps.map((_, at) => stepEditor(catalog, params, update, steps, at)),
         steps.length < STEPS_MAX && named('add', button('Add step', () => update({ step: [...steps, next] })))),
-      choice('Within', Object.entries(WINDOWS), params.get('window') ?? DEFAULT_WINDOW, (window) => update({ window })));
+      choice('Within', Object.entries({ [within]: seconds(Number(within)), ...WINDOWS }), within, (window) => update({ window })));
   },
-  render(result, params, _update, request) {
-    const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
-    if (funnels.length === 0) return div('card', nothingFound());
-    return [div(funnels.length > 1 ? 'halves' : 'stack', funnels.map((group) => funnel(catalog, group, params, request))), omitted(result)];
-  },
+  render: (result, params, _update, request) => funnelCards(catalog, result, params, request),
 }));
 
 /** @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
@@ -288,7 +295,7 @@ function cohortTable([value, cohorts], params, { interval, cohort }) {
   const running = cohorts.some(({ returned, ended }) => ended < returned.length);
   const note = `Grouped by their first ${interval} ${cohort === 'first_ever' ? 'ever' : 'in the period'}.` +
     (running ? ` A dashed ${interval} is still running, or cut off by the period.` : '');
-  return card({ title: groupName(value, 'All persons', params), note }, table([
+  return card({ title: groupName(value, 'All persons', params), note, actions: csvButton('retention', cohorts) }, table([
     ['Cohort', ({ start }) => intervalLabel(start, interval)],
     ['Persons', ({ persons }) => number(persons), 'number'],
     ...Array.from({ length: width }, (_, at) => column(at)),
@@ -298,6 +305,10 @@ function cohortTable([value, cohorts], params, { interval, cohort }) {
 /** @param {Json} request */
 const noCohorts = ({ cohort }) => (cohort === 'first_ever'
   ? empty('Nobody is new in this period', 'Try a longer period, or count the first time in the period.') : nothingFound());
+
+/** @param {Json} result @param {URLSearchParams} params @param {Json} request */
+const cohortCards = (result, params, request) => (result.cohorts.length === 0 ? div('card', noCohorts(request))
+  : [...groups(result.cohorts).map((group) => cohortTable(group, params, request)), omitted(result)]);
 
 export const retentionTab = withCatalog((catalog) => ({
   operation: 'retention',
@@ -310,6 +321,16 @@ export const retentionTab = withCatalog((catalog) => ({
       (cohort) => update({ cohort })),
     nameChoice('Came back and did', catalog.names, params.get('return'), (name) => update({ return: name }), 'The same'),
     intervalChoice(params, update, intervalOf(params, COHORTS_WANTED))),
-  render: (result, params, _update, request) => (result.cohorts.length === 0 ? div('card', noCohorts(request))
-    : [...groups(result.cohorts).map((group) => cohortTable(group, params, request)), omitted(result)]),
+  render: (result, params, _update, request) => cohortCards(result, params, request),
 }));
+
+/**
+ * Draws a result without its controls, so it loads no catalog.
+ * @param {AbortSignal} signal @param {string} project @param {string} kind
+ * @param {Json} result @param {URLSearchParams} params @param {Json} request
+ */
+export function savedChart(signal, project, kind, result, params, request) {
+  const catalog = { signal, project, names: [], labels: SHARED_LABELS, numbers: () => [], suggest: async () => [] };
+  if (kind === 'trend') return trend(catalog, result, params);
+  return kind === 'funnel' ? funnelCards(catalog, result, params, request) : cohortCards(result, params, request);
+}

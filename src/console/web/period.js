@@ -49,9 +49,23 @@ export function period(params) {
     ['month', [monthStart(today), today]],
     ['last-month', [monthStart(monthEnd), monthEnd]],
     ['all', [params.get('from'), today]],
+    ['since', [params.get('from'), today]],
   ]);
   const [from, to] = ranges.get(params.get('range') ?? '') ?? [params.get('from'), params.get('to')];
   return from && to ? { from, to, timezone } : { days: Number(params.get('days') ?? 30), timezone };
+}
+
+/** The reverse of period, for any request of the API. @param {Json} request */
+export function periodParams({ from, to, days = 30 }) {
+  if (!to) return from ? { range: 'since', from } : { days };
+  return { from: from ?? new Date(Date.parse(to) - (days - 1) * DAY_MS).toISOString().slice(0, 10), to };
+}
+
+/** @param {Json} request */
+export function periodLabel(request) {
+  const { from, to, days } = periodParams(request);
+  if (from) return to ? `${from} to ${to}` : `Since ${from}`;
+  return days === 1 ? 'Today' : `Last ${days} days`;
 }
 
 /**
@@ -118,7 +132,7 @@ export function periodPicker(signal, project, params, update) {
   }
   const ranges = new Map(RANGES);
   const current = from ? params.get('range') ?? 'dates' : String(days);
-  if (!ranges.has(current)) ranges.set(current, from ? `${from} to ${to}` : `Last ${days} days`);
+  if (!ranges.has(current)) ranges.set(current, periodLabel({ from, to, days }));
   const range = select([...ranges, ['custom', 'Custom…']], current, (value) => choose(value).catch((error) => {
     range.value = current;
     if (!signal.aborted) toast(errorText(error), true);

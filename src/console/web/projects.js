@@ -1,4 +1,5 @@
 // The list of projects, and the frame around one project's tabs.
+import { forgetResults, lastResult } from './analysis.js';
 import { api, caller, can, listProjects, post, projectPath } from './api.js';
 import { badge, button, checkbox, empty, failure, field, link, loading, pageHeader, stats, time } from './components.js';
 import { ask } from './dialog.js';
@@ -16,24 +17,26 @@ import { concernsProject, problemList } from './problems.js';
 import { quarantineTab } from './quarantine.js';
 import { rejectedTab } from './rejected.js';
 import { routeParams, withParams } from './route.js';
+import { savedTab } from './saved_reports.js';
 import { setupTab } from './setup.js';
 import { trafficTab } from './traffic.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./dom.js').Content} Content */
 /** @typedef {(signal: AbortSignal, project: Json, path: string[]) => Content | Promise<Content>} Tab */
-/** @typedef {{ name: string, view: Tab, scopes?: string[], showsDelivery?: boolean }} TabEntry */
+/** @typedef {{ name: string, view: Tab, operation?: string, scopes?: string[], showsDelivery?: boolean }} TabEntry */
 
 /** @type {TabEntry[]} */
 export const REPORT_TABS = [
-  { name: 'traffic', view: trafficTab, scopes: ['query:read'] },
-  { name: 'trends', view: trendsTab, scopes: ['query:read'] },
-  { name: 'funnels', view: funnelsTab, scopes: ['query:read'] },
-  { name: 'retention', view: retentionTab, scopes: ['query:read'] },
+  { name: 'traffic', view: trafficTab, operation: 'traffic', scopes: ['query:read'] },
+  { name: 'trends', view: trendsTab, operation: 'trend', scopes: ['query:read'] },
+  { name: 'funnels', view: funnelsTab, operation: 'funnel', scopes: ['query:read'] },
+  { name: 'retention', view: retentionTab, operation: 'retention', scopes: ['query:read'] },
 ];
 /** @type {TabEntry[]} */
 const TABS = [
   ...REPORT_TABS,
+  { name: 'saved', view: savedTab, scopes: ['query:read'] },
   { name: 'persons', view: personsTab, scopes: ['query:read'] },
   { name: 'events', view: eventsTab, scopes: ['query:read'], showsDelivery: true },
   { name: 'rejected', view: rejectedTab, scopes: ['events:read'], showsDelivery: true },
@@ -133,7 +136,10 @@ function tabLinks(signal, route, tabs, current) {
   return links;
 }
 
-export const forgetChoices = () => choices.clear();
+export function forgetChoices() {
+  choices.clear();
+  forgetResults();
+}
 
 /**
  * The tabs below `route`, and the content of the wanted one.
@@ -143,7 +149,7 @@ export const forgetChoices = () => choices.clear();
 export function tabbed(signal, project, route, tabs, wanted, path = []) {
   if (!signal.aborted) setDefaultZone(project.timezone);
   const tab = tabs.find(({ name }) => name === wanted) ?? tabs[0];
-  const body = div('stack', loading());
+  const body = div('stack', tab.operation ? div('stack result', lastResult(project.id, tab.operation, true)) : loading());
   /** @returns {Promise<void>} */
   const show = () => Promise.resolve(tab.view(signal, project, path))
     .catch((error) => failure(error, show)).then((content) => replace(body, content));

@@ -1,9 +1,10 @@
-// A project's saved queries.
+// A project's saved queries, and the dialog that saves a report.
 import { api, can, post, projectPath } from './api.js';
 import { button, card, checkbox, link, textField, toast } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
 import { live } from './live.js';
+import { periodLabel } from './period.js';
 import { routeParams, setParams, withParams } from './route.js';
 
 /** @param {string} project */
@@ -25,6 +26,27 @@ export function saveQuery(project, sql, name, saved) {
   ask({ title: 'Save query', confirm: 'Save query', action },
     textField('Name', 'name', { required: true, value: name }), checkbox('Replace a query that has this name', 'replace'),
     h('p', { class: 'muted' }, 'Everyone who can query this project can open it.'));
+}
+
+/** @param {string} project */
+export const reportsPath = (project) => `${projectPath(project)}/saved-reports`;
+
+/** @param {string} project @param {string} kind @param {import('./api.js').Json} shown The request on the page. */
+export function saveReport(project, kind, shown) {
+  const params = routeParams();
+  const request = ['all', 'since'].includes(params.get('range') ?? '') ? { ...shown, to: undefined } : shown;
+  const measure = params.get('metric') ?? params.get('count') ?? undefined;
+  /** @param {FormData} data */
+  async function action(data) {
+    const name = String(data.get('name')).trim();
+    await post(reportsPath(project), { name, kind, request, measure, replace: data.has('replace') });
+    toast('Report saved. It is on the Saved tab.');
+  }
+  ask({ title: 'Save report', confirm: 'Save report', action },
+    textField('Name', 'name', { required: true, value: params.get('saved') }), checkbox('Replace a report that has this name', 'replace'),
+    h('p', {}, `${periodLabel(request)}: `, request.to
+      ? 'these dates stay fixed. For a period that moves, choose one such as “Last 30 days”.' : 'the period always ends on the current day.'),
+    h('p', { class: 'muted' }, 'Everyone who can query this project can open it. Shared links do not show it.'));
 }
 
 /** @param {string} project @param {string} name */

@@ -1,9 +1,10 @@
-// SDK snippets with the project's token and this server's address, and the project's exclusions.
+// SDK snippets with the project's token and this server's address, and the project's report settings.
 import { api, can, projectPath } from './api.js';
 import { button, card, codeBlock, empty, field, select } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { exclusionsCard } from './exclusions.js';
+import { pageGroupsCard } from './page_groups.js';
 
 const COOKIE_WARNING = '// This SDK has no cookieless mode: it stores a lasting ID in a cookie.\n';
 const COOKIELESS_NOTE = ' Cookieless mode is on, so the PostHog snippets store nothing in the browser.';
@@ -78,7 +79,7 @@ function cookielessCard(id, enabled) {
 
 /** @type {import('./projects.js').Tab} */
 export function setupTab(signal, { id, capture_token: token, cookieless }) {
-  const settings = can('project:manage') ? [cookielessCard(id, cookieless), exclusionsCard(signal, id)] : [];
+  const settings = can('project:manage') ? [cookielessCard(id, cookieless), exclusionsCard(signal, id), pageGroupsCard(signal, id)] : [];
   if (!token) return [div('card', empty('No capture token', 'Create a capture token on the Keys tab.')), ...settings];
   const options = cookieless ? [COOKIELESS] : [];
   const all = snippets(token, location.origin, options);

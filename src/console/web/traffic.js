@@ -3,10 +3,11 @@ import { analysis, noEventsYet, nothingFound } from './analysis.js';
 import { isShared, report } from './api.js';
 import { bar, intervalChart } from './chart.js';
 import { button, card, empty, named, prose } from './components.js';
+import { csvButton } from './csv.js';
 import { closeDialog, showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { filterChange, filterFields, valueLabel } from './filters.js';
-import { capitalize, compact, count, fitted, intervalLabel, isFromSdk, number, percent, seconds } from './format.js';
+import { capitalize, compact, count, fitted, intervalLabel, isFromSdk, number, seconds } from './format.js';
 import { currentInterval, intervalOf, period } from './period.js';
 import { routeParams } from './route.js';
 
@@ -30,7 +31,7 @@ const CARDS = [
   [['devices', 'device', 'Devices'], ['browsers', 'browser', 'Browsers'], ['operating_systems', 'os', 'Operating systems', 'OS']],
   [EVENTS],
 ];
-const LABELS = new Map(CARDS.flat().map(([, filter, title]) => [filter, title.replace(/ies$/, 'y').replace(/s$/, '')]));
+export const LABELS = new Map(CARDS.flat().map(([, filter, title]) => [filter, title.replace(/ies$/, 'y').replace(/s$/, '')]));
 /** What `count` means, where it is not views. @type {Record<string, string>} */
 const COUNTED = { events: 'Events', entry_pages: 'Sessions', exit_pages: 'Sessions' };
 /** @type {Record<string, string>} */
@@ -65,9 +66,12 @@ function change(name, { current: { [name]: now }, previous: { [name]: before, un
     ` from ${(format ?? compact)(before)}`);
 }
 
-/** @param {Json} result @param {string[]} metrics @param {URLSearchParams} params @param {Update} update */
-function overTime(result, metrics, params, update) {
+/** @param {Json} result @param {URLSearchParams} params @param {Update} update */
+export function overTime(result, params, update) {
   const { current, previous } = result;
+  const metrics = current.views || previous.views
+    ? ['visitors', 'views', 'sessions', 'bounce_rate', 'session_seconds', 'events'] : ['persons', 'events'];
+  const points = ['current', 'previous'].flatMap((name) => result[name].series.map((/** @type {Json} */ point) => ({ period: name, ...point })));
   const metric = metrics.find((name) => name === params.get('metric')) ?? metrics[0];
   const interval = intervalOf(params);
   /** @type {Json[][]} */
@@ -90,28 +94,53 @@ function overTime(result, metrics, params, update) {
           current[name] === null ? '–' : (METRICS[name].format ?? fitted)(current[name])),
         params.get('range') !== 'all' && change(name, result))))),
     intervalChart(starts, interval, series.slice(0, previous[metric] ? 2 : 1), currentInterval(starts, params),
-      METRICS[metric].format));
+      METRICS[metric].format),
+    div('row end downloads', csvButton('traffic chart', points, 'Chart CSV'), csvButton('traffic totals', [current, previous], 'Totals CSV')));
 }
 
-/** @param {List} list @param {Json[]} rows @param {Json} totals @param {string} people @param {Update} update */
-function ranking([key, name], rows, totals, people, update) {
+/** While an event is selected, `baseline` is the same report without that filter. @type {typeof report} */
+async function loadWithBaseline(project, name, request, signal) {
+  const { event, ...filters } = request.filters ?? {};
+  const selected = event && !event.is_not && !event.not_contains;
+  const [result, baseline] = await Promise.all([report(project, name, request, signal),
+    selected && report(project, name, { ...request, filters }, signal)]);
+  return { ...result, baseline };
+}
+
+/** A list's rows with their conversion rates, and a note that names the divisor. @param {Json} result @param {string} key */
+function withRates(result, key) {
+  const { current, baseline } = result;
+  /** @type {Json[]} */
+  const rows = result[key];
+  if (key !== 'events' && !baseline) return { rows, note: '' };
+  const { persons } = baseline ? baseline.current : current;
+  /** A row beyond the baseline's limit has no rate. Two samples could give one above 100. @param {Json} row */
+  function rate({ value, visitors }) {
+    const whole = key === 'events' ? persons : baseline[key].find((/** @type {Json} */ row) => row.value === value)?.visitors;
+    return visitors && whole ? Math.min(100, Number(((100 * visitors) / whole).toFixed(1))) : null;
+  }
+  return { rows: rows.map((row) => /** @type {Json} */ ({ ...row, conversion_percent: rate(row) })),
+    note: `Conv. is the share of ${key === 'events' ? `the ${count(persons, 'person')} with any event` : 'all the row’s visitors who sent the event'}.` };
+}
+
+/** @param {List} list @param {Json[]} rows @param {string} note @param {string} people @param {Update} update */
+function ranking([key, name], rows, note, people, update) {
   /** @param {string} value */
   function choose(value) {
     closeDialog();
     update(filterChange({ scope: 'filter', name, operator: 'is', values: [value] }));
   }
-  const converts = key === 'events';
-  const most = Math.max(...rows.map(({ visitors }) => visitors));
+  const most = Math.max(1, ...rows.map(({ visitors }) => visitors));
   const headings = [LABELS.get(name), people, COUNTED[key] ?? 'Views'];
-  return h('table', { class: 'ranking' },
+  return h('table', { class: 'ranking' }, note && h('caption', { class: 'muted' }, note),
     h('thead', {}, h('tr', {}, headings.map((text, index) => h('th', { class: index > 0 && 'number' }, text)),
-      converts && h('th', { class: 'number', title: `Conversion rate, of ${count(totals.persons, 'person')}` }, 'Conv.'))),
+      note && h('th', { class: 'number' }, 'Conv.'))),
     h('tbody', {}, rows.map((row) => h('tr', {},
       h('td', {}, bar(row.visitors / most),
         named(`${name} ${row.value}`, h('button', { type: 'button', title: row.value, onclick: () => choose(row.value) },
           valueLabel(name, row.value)))),
       h('td', { class: 'number' }, fitted(row.visitors)), h('td', { class: 'number muted' }, fitted(row.count)),
-      converts && h('td', { class: 'number' }, percent(row.visitors, totals.persons))))));
+      note && h('td', { class: 'number' }, row.conversion_percent === null ? '–' : `${row.conversion_percent}%`)))));
 }
 
 /** @param {Json} result @param {List[]} lists @param {string} people @param {URLSearchParams} params @param {Update} update */
@@ -120,13 +149,14 @@ function listCard(result, lists, people, params, update) {
   const list = lists.find(([key]) => key === params.get(group)) ?? lists[0];
   const [key, , title] = list;
   const fromSdk = (/** @type {Json} */ { value }) => Number(key === 'events' && isFromSdk(value));
-  const rows = [...result[key]].sort((a, b) => fromSdk(a) - fromSdk(b));
+  const { rows: unsorted, note } = withRates(result, key);
+  const rows = unsorted.toSorted((a, b) => fromSdk(a) - fromSdk(b));
   const switches = lists.length === 1 ? [] : lists.map(([other, , label, tab]) => named(other, h('button',
     { type: 'button', class: 'switch', 'aria-pressed': String(other === key), onclick: () => update({ [group]: other }) }, tab ?? label)));
   const more = rows.length > ROWS_SHOWN && button('Details',
-    () => showDetails(title, ranking(list, rows, result.current, people, update)), 'switch');
-  return card({ title, actions: [...switches, more] }, rows.length
-    ? div('padded', ranking(list, rows.slice(0, ROWS_SHOWN), result.current, people, update))
+    () => showDetails(title, ranking(list, rows, note, people, update)), 'switch');
+  return card({ title, actions: [...switches, more, csvButton(title.toLowerCase(), rows)] }, rows.length
+    ? div('padded', ranking(list, rows.slice(0, ROWS_SHOWN), note, people, update))
     : empty('None in this period', (!isShared && HINTS[key]) || ''));
 }
 
@@ -138,12 +168,12 @@ function render(id, result, params, update) {
   }
   if (!current.events && !previous.events) return div('card', nothingFound());
   if (!current.views && !previous.views) {
-    return [overTime(result, ['persons', 'events'], params, update), listCard(result, [EVENTS], 'Persons', params, update)];
+    return [overTime(result, params, update), listCard(result, [EVENTS], 'Persons', params, update)];
   }
   return [
     !isShared && current.events > 0 && result.hint &&
       h('ul', { class: 'card problems' }, h('li', { class: 'warn' }, div('', prose(`${capitalize(result.hint)}.`)))),
-    overTime(result, ['visitors', 'views', 'sessions', 'bounce_rate', 'session_seconds', 'events'], params, update),
+    overTime(result, params, update),
     div('halves', CARDS.map((lists) => listCard(result, lists, 'Visitors', params, update))),
   ];
 }
@@ -171,6 +201,7 @@ export function trafficTab(signal, { id }) {
   signal.addEventListener('abort', () => clearInterval(timer));
   return analysis(signal, id, {
     operation: 'traffic',
+    load: loadWithBaseline,
     request: (params) => ({ interval: intervalOf(params), limit: ROWS_MAX }),
     filters: { labels: LABELS, suggest: (name) => latest[CARDS.flat().find(([, filter]) => filter === name)?.[0] ?? ''] },
     status,

@@ -1,0 +1,29 @@
+// Downloads the rows of a report. The rules are those of the format `spreadsheet` (base/spreadsheet.c).
+import { button, download } from './components.js';
+
+/** @typedef {import('./api.js').Json} Json */
+
+const FORMULA = /^[\p{Cc} ]*[=+\-@]/u;
+const NUMERIC = /^(?!....-..-..)[" .$]*\d[\d" .,:/%+\-eE]*$/;
+
+/** Quotes do not stop a spreadsheet from interpreting text, but an apostrophe does. @param {unknown} value */
+function cell(value) {
+  if (typeof value !== 'string') return String(value ?? '');
+  const text = value.replaceAll('"', '""').replace(/(?![\t\r\n])\p{Cc}/gu, '\ufffd');
+  return `"${FORMULA.test(value) || NUMERIC.test(value) ? "'" : ''}${text}"`;
+}
+
+/** A list of numbers gets a column for each, and other lists are left out. @param {Json} row @returns {Json} */
+const flatten = (row) => Object.fromEntries(Object.entries(row).flatMap(([name, value]) =>
+  (Array.isArray(value) ? value.filter(Number.isFinite).map((each, at) => [`${name}_${at}`, each]) : [[name, value]])));
+
+/** @param {string} name Of the file. @param {Json[]} rows @param {string} [label] */
+export function csvButton(name, rows, label = 'CSV') {
+  function save() {
+    const flat = rows.map(flatten);
+    const columns = [...new Set(flat.flatMap(Object.keys))];
+    const lines = [columns, ...flat.map((row) => columns.map((column) => row[column]))];
+    download(`${name}.csv`, new Blob(['\ufeff', ...lines.map((line) => `${line.map(cell).join()}\n`)], { type: 'text/csv' }));
+  }
+  return rows.length > 0 && Object.assign(button(label, save, 'switch csv'), { ariaLabel: `Download ${name} CSV` });
+}
