@@ -437,6 +437,8 @@ export function analyticsTests() {
     await click('Save page groups');
     await see('/docs/*', page.locator('main'));
     assert.deepEqual((await server.api('/api/v1/projects/store')).page_groups, ['/orders/:id', '/docs/*']);
+    await open(`projects/store?${WEEK}`);
+    await shows(cells('Pages'), ['/orders/:id', '5', '5']);
   });
 
   test('a query is saved and linked, and a draft is never lost', async () => {
