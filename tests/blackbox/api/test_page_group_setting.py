@@ -12,6 +12,7 @@ REFUSED = {
     "without ?": ["/a?b=1", "/a/:id?"],
     "control characters": ["/a\n", "/a\0b", "/\x7f", "/\x9b"],
     ":name, as in /orders/:id": ["/a/{id}", "/a/[id]", "/a/:", "/a/:/b", "/a/:id.json"],
+    "backslash": ["/a\\b"],
     "200 bytes": ["/" + "é" * 100],
     "pattern 2 of page_groups repeats": ["/first"],
 }
@@ -20,7 +21,7 @@ REFUSED = {
 def test_patterns_are_checked_stored_shown_and_cleared(server: Server) -> None:
     client, other = Client(server), Client(server)
     path = f"/api/v1/projects/{client.name}"
-    groups = ["/orders/:id", "/docs/*", "/", "/wiki/Talk:é,'\\", "/#/users/:user_id/", "/" + "x" * 199]
+    groups = ["/orders/:id", "/docs/*", "/", "/wiki/Talk:é,'", "/#/users/:user_id/", "/" + "x" * 199]
     groups += [f"/{number}" for number in range(50 - len(groups))]
     server.cli("project", "set", client.name, "--page-groups", json.dumps(groups), check=0)
     for message, patterns in REFUSED.items():
