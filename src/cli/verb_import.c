@@ -30,8 +30,8 @@ static int import_files(struct run *run, const struct args *args)
         output_error(VERB, "only manifests were given; import the files that they list");
         files->unreadable++;
     }
-    bool complete =
-        !files->stopped && (run->dry_run || import_finish(files->import)) && files->unreadable == 0;
+    bool finished = !files->stopped && (run->dry_run || import_finish(files->import));
+    bool complete = finished && files->unreadable == 0;
     if (run->dry_run) {
         complete &= import_preview_print(files->preview, run->json, t->invalid, complete);
         buf_free(&files->preview->example);
@@ -43,10 +43,8 @@ static int import_files(struct run *run, const struct args *args)
         output_printf(IMPORT_TOTALS "\n", t->imported, t->duplicates, t->invalid);
     }
     if (!complete) {
-        output_error(VERB,
-                     run->dry_run
-                         ? "the import would be incomplete"
-                         : "the import is incomplete; running it again creates no duplicates");
+        output_error(VERB, "the import %s incomplete%s", run->dry_run ? "would be" : "is",
+                     finished || run->dry_run ? "" : "; running it again creates no duplicates");
         return EXIT_FAILED;
     }
     return t->invalid + files->left_out > 0 ? EXIT_LEFT_OUT : EXIT_DONE;

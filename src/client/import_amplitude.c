@@ -9,7 +9,7 @@
     X(EVENT, "event_type", NULL)                 \
     X(TIME, "event_time", NULL)                  \
     X(USER_ID, "user_id", NULL)                  \
-    X(DEVICE_ID, "device_id", NULL)              \
+    X(DEVICE_ID, "device_id", "$device_id")      \
     X(SESSION_ID, "session_id", NULL)            \
     X(PROPERTIES, "event_properties", NULL)      \
     X(USER_PROPERTIES, "user_properties", NULL)  \
@@ -22,15 +22,9 @@
     X(CITY, "city", "$geoip_city_name")          \
     X(VERSION, "version_name", "$app_version")
 
-#define X(symbol, name, property) symbol,
-enum { FIELDS(X) COUNT };
-#undef X
-#define X(symbol, name, property) {name, sizeof(name) - 1},
-static const struct slice names[] = {FIELDS(X)};
-#undef X
-#define X(symbol, name, property) property,
-static const char *const property_names[] = {FIELDS(X)};
-#undef X
+enum { FIELDS(IMPORT_SYMBOL) COUNT };
+static const struct slice names[] = {FIELDS(IMPORT_NAME)};
+static const char *const copies[] = {FIELDS(IMPORT_COPY)};
 
 static void read_fields(struct slice record, struct slice *fields, struct buf *context)
 {
@@ -73,23 +67,19 @@ static void put_properties(struct buf *b, const struct slice *f, bool is_view)
     posthog_find_members(f[PROPERTIES], from, IMPORT_COUNT(from), p);
     jw_object(b, "properties");
     import_put_text(b, "$current_url", import_text(import_either(p[LOCATION], p[URL])));
-    import_put_text(b, "$pathname", import_text(p[PATH]));
     import_put_text(b, "$host", import_text(p[HOST]));
     import_put_text(b, "$screen_name", import_text(p[SCREEN]));
-    if (is_view) {
+    if (is_view) { /* another event may be a server's, whose path can be a secret */
+        import_put_text(b, "$pathname", import_text(p[PATH]));
         import_put_text(b, "$referrer", import_either(import_text(p[REFERRER]), SLICE("$direct")));
         import_put_text(b, "$referring_domain", import_text(p[REFERRING_DOMAIN]));
     }
     if (slice_eq_fold(slice_trim(f[PLATFORM]), SLICE("Web"))) { /* there, os_name is the browser */
-        import_put_device(b, f[SYSTEM], f[FAMILY], f[FAMILY]);
+        import_put_device(b, f[SYSTEM], import_system_of(f[FAMILY]), f[FAMILY]);
     } else {
         import_put_device(b, SLICE(""), f[SYSTEM], f[FAMILY]);
     }
-    for (size_t i = 0; i < COUNT; i++) {
-        if (property_names[i] != NULL) {
-            import_put_text(b, property_names[i], f[i]);
-        }
-    }
+    import_put_copies(b, copies, f, COUNT);
     import_put_fields(b, f[PROPERTIES]);
     jw_end_object(b);
 }
@@ -100,7 +90,11 @@ const char *import_amplitude(struct slice record, struct import_line *out)
     struct buf *b = &out->text;
 
     read_fields(record, f, &out->scratch);
-    struct import_call call = {SLICE("track"), f[EVENT], f[USER_ID], f[DEVICE_ID], 0};
+    /* An anonymous_id would start a session, so outside one the person names the device. */
+    bool outside = slice_starts(f[SESSION_ID], SLICE("-"));
+    struct import_call call = {SLICE("track"), f[EVENT], import_either(f[USER_ID], f[DEVICE_ID]),
+                               outside ? SLICE("") : f[DEVICE_ID], 0};
+    struct slice claimed = outside && f[USER_ID].len > 0 ? f[DEVICE_ID] : SLICE("");
     bool is_view = slice_eq(f[EVENT], SLICE("[Amplitude] Page Viewed"));
     if (is_view || slice_eq(f[EVENT], SLICE("[Amplitude] Screen Viewed"))) {
         call.event = is_view ? SLICE("$pageview") : SLICE("$screen");
@@ -114,7 +108,7 @@ const char *import_amplitude(struct slice record, struct import_line *out)
         return invalid;
     }
     /* A session's ID is the time at which it began, which two devices can share. */
-    if (f[SESSION_ID].len > 0 && f[SESSION_ID].ptr[0] != '-') {
+    if (f[SESSION_ID].len > 0 && !outside) {
         jw_raw(b, "session_id", SLICE("\""));
         buf_put_slice(b, import_either(call.device, call.user));
         buf_put_char(b, '-');
@@ -124,11 +118,9 @@ const char *import_amplitude(struct slice record, struct import_line *out)
     import_put_text(b, "library", f[LIBRARY]);
     put_properties(b, f, is_view);
     jw_raw(b, "context", buf_slice(&out->scratch));
-    if (!slice_eq(f[USER_PROPERTIES], SLICE("{}"))) {
-        jw_object(b, "person");
-        jw_array(b, "distinct_ids");
-        import_put_text(b, NULL, import_either(call.user, call.device));
-        jw_end_array(b);
+    if (claimed.len > 0 || !slice_eq(f[USER_PROPERTIES], SLICE("{}"))) {
+        import_open_person(b, call.user);
+        import_put_text(b, "anonymous_id", claimed);
         jw_raw(b, "properties", f[USER_PROPERTIES]);
         jw_end_object(b);
     }

@@ -5,17 +5,15 @@
 #include "json/tolerant.h"
 #include "json/write.h"
 
-static bool is_number(struct slice cell, bool decimal_comma)
+static bool is_number(struct slice digits, bool decimal_comma)
 {
-    struct slice digits = slice_from(cell, cell.ptr[0] == '-'), rest = digits;
+    struct slice rest = digits;
     uint64_t n;
 
     if (!text_take_number(&rest, 15, &n) || (digits.ptr[0] == '0' && digits.len - rest.len > 1)) {
         return false;
     }
-    /* In 1,234 the comma could separate thousands. */
-    if (slice_starts(rest, SLICE(".")) ||
-        (decimal_comma && slice_starts(rest, SLICE(",")) && (rest.len != 4 || n == 0))) {
+    if (slice_starts(rest, SLICE(".")) || (decimal_comma && slice_starts(rest, SLICE(",")))) {
         rest = slice_from(rest, 1);
         if (!text_take_number(&rest, 24, &n)) {
             return false;
@@ -35,11 +33,37 @@ static void replace(struct buf *out, size_t start, char from, char to)
     }
 }
 
-void import_cell_put(struct buf *out, struct slice cell, bool decimal_comma)
+/* 1,234 or 1,234,567. One more group could be an IP address. */
+static bool has_thousands(struct slice rest, char separator)
 {
+    uint64_t n;
+    bool fits = rest.len < 12 && text_take_number(&rest, 3, &n) && n > 0 && rest.len > 0;
+
+    for (; fits && rest.len > 0; rest = slice_from(rest, 4)) {
+        fits = rest.len > 3 && rest.ptr[0] == separator &&
+               text_number(slice_of(rest.ptr + 1, 3), 3, &n);
+    }
+    return fits;
+}
+
+size_t import_cell_span(struct slice cell, const char *characters)
+{
+    size_t n = 0;
+
+    while (n < cell.len && cell.ptr[n] != '\0' && strchr(characters, cell.ptr[n]) != NULL) {
+        n++;
+    }
+    return n;
+}
+
+bool import_cell_put(struct buf *out, struct slice cell, char delimiter)
+{
+    struct slice digits = slice_from(cell, cell.ptr[0] == '-');
+    bool ambiguous = delimiter != ',' && has_thousands(digits, '.');
     size_t start = out->len;
 
-    if (is_number(cell, decimal_comma)) {
+    if (is_number(digits, delimiter != ',') && !has_thousands(digits, ',') &&
+        !(ambiguous && delimiter == ';')) {
         buf_put_slice(out, cell);
         replace(out, start, ',', '.');
     } else if (slice_eq_fold(cell, SLICE("true")) || slice_eq_fold(cell, SLICE("false"))) {
@@ -48,24 +72,11 @@ void import_cell_put(struct buf *out, struct slice cell, bool decimal_comma)
         replace(out, start, '\n', ' ');
     } else {
         json_put_string(out, cell);
+        /* The separators include the bytes of both no-break spaces. */
+        ambiguous |= import_cell_span(digits, "0123456789,. \xc2\xa0\xe2\x80\xaf") == digits.len &&
+                     digits.len > 2 && memchr(digits.ptr, ',', digits.len) != NULL;
     }
-}
-
-bool import_cell_has_thousands(struct slice cell)
-{
-    struct slice rest = slice_from(cell, cell.ptr[0] == '-');
-    uint64_t n;
-
-    if (!text_take_number(&rest, 3, &n) || rest.len < 4 ||
-        memchr(rest.ptr, ',', rest.len) == NULL) {
-        return false;
-    }
-    /* The separators include the bytes of both no-break spaces. */
-    while (rest.len > 0 && strchr(",. \xc2\xa0\xe2\x80\xaf", rest.ptr[0]) != NULL) {
-        rest = slice_from(rest, 1);
-        (void)text_take_number(&rest, 3, &n);
-    }
-    return rest.len == 0;
+    return ambiguous;
 }
 
 struct slice import_cell_shortest(struct slice value)

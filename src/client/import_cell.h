@@ -4,10 +4,11 @@
 
 #include "base/buf.h"
 
-/* Appends a cell that is not empty as one line of JSON. `decimal_comma`: 9,5 is a number. */
-void import_cell_put(struct buf *out, struct slice cell, bool decimal_comma);
-/* Whether such a cell looks like 1,234.50 or 1.234,50. */
-bool import_cell_has_thousands(struct slice cell);
+/* Appends a cell that is not empty as one line of JSON. Unless the file's delimiter is a comma, 9,5
+ * is a number. Returns true if the cell looks like a number that could be read in two ways. */
+bool import_cell_put(struct buf *out, struct slice cell, char delimiter);
+/* As strspn. */
+size_t import_cell_span(struct slice cell, const char *characters);
 /* A JSON value without the zeros that end a fraction, which spreadsheets drop. */
 struct slice import_cell_shortest(struct slice value);
 

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "base/text.h"
+#include "base/timefmt.h"
 #include "client/import_cell.h"
 #include "client/import_table.h"
 #include "events/ingest/identity.h"
@@ -39,12 +40,16 @@ static void put_cell(struct writer *w, const struct import_column *c)
 {
     struct slice cell = w->row->cell[c->index];
     struct buf *b = &w->out->text, *identity = &w->out->scratch;
+    struct import_table *t = w->table;
     size_t start = b->len;
+    char when[TIMEFMT_US_LEN + 1];
+    bool ambiguous = false;
 
     if (c->role == TIME) {
-        import_put_time(b, w->table->time_us);
+        timefmt_us(when, t->time_us);
+        json_put_string(b, slice_cstr(when));
     } else if (c->role == VALUE || c->role == OBJECT) {
-        import_cell_put(b, cell, w->row->delimiter == ';');
+        ambiguous = import_cell_put(b, cell, w->row->delimiter);
     } else {
         json_put_string(b, cell);
     }
@@ -52,11 +57,14 @@ static void put_cell(struct writer *w, const struct import_column *c)
     if (c->role == OBJECT && !slice_starts(value, SLICE("{"))) {
         w->invalid = "properties must be a JSON object";
     }
-    if (c->role == VALUE && !w->table->warned_of_thousands && slice_starts(value, SLICE("\"")) &&
-        import_cell_has_thousands(cell)) {
-        w->table->warned_of_thousands = true;
-        w->table->warning = "numbers such as 1,234 are ambiguous and stay text; save them without "
-                            "thousands separators";
+    if (ambiguous && !t->warned_of_numbers) {
+        t->warned_of_numbers = true;
+        (void)snprintf(t->message, sizeof t->message,
+                       "%.*s is ambiguous, and is read as %s; save numbers with a decimal point, "
+                       "without thousands separators, and with commas between cells",
+                       (int)text_shorten(cell, 60).len, cell.ptr,
+                       slice_starts(value, SLICE("\"")) ? "text" : "a decimal fraction");
+        t->warning = t->message;
     }
     if (!w->has_uuid) {
         for (size_t i = 0; i < c->path.len; i++) {
@@ -175,9 +183,14 @@ static void put_keys(struct buf *path, struct import_column *c, struct slice nam
     bool is_utm = import_table_is(text_shorten(name, 4), "utm_");
     struct slice rest = name, first = text_take_until(&rest, '.');
     bool lower = (is_utm || name.ptr[0] == '$') && text_is_name(first, first.len, "$_");
+    /* 10.10 is not 10.1. Only the browser's version is a number in live events. */
+    const char *last = strcasestr(name.ptr, "version");
+    bool is_version = last != NULL && strcasecmp(last, "version") == 0 &&
+                      strcasestr(name.ptr, "conversion") == NULL &&
+                      !import_table_is(name, "$browser_version");
     unsigned depth = 0;
 
-    c->role = c->is_id || is_utm ? TEXT : VALUE;
+    c->role = c->is_id || is_utm || is_version || import_table_is(first, "$groups") ? TEXT : VALUE;
     buf_put_char(path, SEPARATOR);
     for (size_t i = 0; i < name.len; i++) {
         int next = lower && i < first.len ? ascii_lower(name.ptr[i]) : name.ptr[i];

@@ -1,9 +1,11 @@
 /* The parts of a line that several formats share. */
 #include "client/import_convert.h"
 
+#include "base/text.h"
 #include "base/timefmt.h"
 #include "events/ingest/identity.h"
 #include "events/ingest/times.h"
+#include "os/os.h"
 
 #define ID_BYTES_MAX 1024
 
@@ -19,12 +21,14 @@ static const struct spelling browsers[] = {
     {"samsung", "Samsung Internet"}, {0}};
 static const struct spelling systems[] = {
     {"windows", "Windows"}, {"mac", "Mac OS X"}, {"android", "Android"}, {"ios", "iOS"},
-    {"apple ip", "iOS"}, {0}};
+    {"apple ip", "iOS"}, {"iphone", "iOS"}, {"ipad", "iOS"}, {"linux", "Linux"},
+    {"chrome os", "Chrome OS"}, {"chromium os", "Chrome OS"}, {"samsung galaxy", "Android"},
+    {"ubuntu", "Linux"}, {"google pixel", "Android"}, {0}};
 static const struct spelling devices[] = {
     {"desktop", "Desktop"}, {"laptop", "Desktop"}, {"tablet", "Tablet"}, {"mobile", "Mobile"},
     {"ipad", "Tablet"}, {"apple ipad", "Tablet"}, {"apple ip", "Mobile"}, {"ios", "Mobile"},
     {"iphone", "Mobile"}, {"android", "Mobile"}, {"windows", "Desktop"}, {"mac", "Desktop"},
-    {"linux", "Desktop"}, {"chrome os", "Desktop"}, {0}};
+    {"linux", "Desktop"}, {"chrome os", "Desktop"}, {"samsung galaxy tab", "Tablet"}, {0}};
 // clang-format on
 
 static struct slice respell(const struct spelling *table, struct slice text)
@@ -39,6 +43,11 @@ static struct slice respell(const struct spelling *table, struct slice text)
     return SLICE("");
 }
 
+struct slice import_system_of(struct slice family)
+{
+    return respell(systems, family);
+}
+
 void import_put_device(struct buf *out, struct slice browser, struct slice os, struct slice device)
 {
     import_put_text(out, "$browser", import_either(respell(browsers, browser), browser));
@@ -49,16 +58,13 @@ void import_put_device(struct buf *out, struct slice browser, struct slice os, s
 
 bool import_time(struct slice text, int64_t *us)
 {
+    uint64_t n;
+
     text = slice_trim(text);
-    return text.len > 3 && memchr(text.ptr, '/', 3) == NULL && times_parse(text, us);
-}
-
-void import_put_time(struct buf *out, int64_t us)
-{
-    char text[TIMEFMT_US_LEN + 1];
-
-    timefmt_us(text, us);
-    json_put_string(out, slice_of(text, TIMEFMT_US_LEN));
+    /* As Unix times, 202401311200 would be in 1976, and 2024013112 in 2034. */
+    return text.len > 3 && memchr(text.ptr, '/', 3) == NULL && times_parse(text, us) &&
+           !(slice_starts(text, SLICE("20")) && text_number(text, 19, &n) &&
+             (text.len == 12 || *us / 1000 > (int64_t)os_clock_real_ms()));
 }
 
 struct slice import_text(struct slice value)
@@ -78,6 +84,22 @@ void import_put_text(struct buf *out, const char *name, struct slice escaped)
         buf_put_slice(out, escaped);
         buf_put_char(out, '"');
     }
+}
+
+void import_put_copies(struct buf *out, const char *const *names, const struct slice *texts,
+                       size_t count)
+{
+    for (size_t i = 0; i < count; i++) {
+        import_put_text(out, names[i], names[i] != NULL ? texts[i] : SLICE(""));
+    }
+}
+
+void import_open_person(struct buf *out, struct slice id)
+{
+    jw_object(out, "person");
+    jw_array(out, "distinct_ids");
+    import_put_text(out, NULL, id);
+    jw_end_array(out);
 }
 
 void import_put_comma(struct buf *out)

@@ -9,6 +9,11 @@
 #define IMPORT_BAD_TIME \
     "the time is missing, unreadable or ambiguous; write it as 2024-01-31T12:00:00Z"
 
+/* For a format's list of X(symbol, its own name, the property that gets a copy or NULL). */
+#define IMPORT_SYMBOL(symbol, name, copy) symbol,
+#define IMPORT_NAME(symbol, name, copy)   {name, sizeof(name) - 1},
+#define IMPORT_COPY(symbol, name, copy)   copy,
+
 struct import_line {
     struct buf text;
     struct buf scratch; /* such as the input of a derived UUID */
@@ -23,14 +28,15 @@ static inline struct slice import_either(struct slice first, struct slice second
     return first.len > 0 ? first : second;
 }
 
-/* False for an unreadable time, or an ambiguous one such as 01/02/2024. */
+/* False for an unreadable time, or an ambiguous one such as 01/02/2024 or 202401311200. */
 bool import_time(struct slice text, int64_t *us);
-/* Appends such a time as a JSON string. */
-void import_put_time(struct buf *out, int64_t us);
 /* The escaped text of a JSON string or number; empty for any other value. */
 struct slice import_text(struct slice value);
 /* Appends a string field from escaped text, unless that is empty. */
 void import_put_text(struct buf *out, const char *name, struct slice escaped);
+/* The same for each name that is not NULL. */
+void import_put_copies(struct buf *out, const char *const *names, const struct slice *texts,
+                       size_t count);
 /* Appends a comma, unless an object or array has just been opened. */
 void import_put_comma(struct buf *out);
 /* Appends the fields of a valid JSON object. They override earlier ones of the same name. */
@@ -39,6 +45,10 @@ void import_put_fields(struct buf *out, struct slice object);
 void import_put_uuid(struct import_line *out, const char *format);
 /* Appends $browser, $os and $device_type as posthog-js spells them, from escaped text. */
 void import_put_device(struct buf *out, struct slice browser, struct slice os, struct slice device);
+/* The operating system of a family of devices; empty if it is unknown. */
+struct slice import_system_of(struct slice family);
+/* Opens the field `person`, which joins the event's distinct ID with the escaped `id`. */
+void import_open_person(struct buf *out, struct slice id);
 
 /* Escaped texts. With the type `track`, the user claims the device as in a Segment call. */
 struct import_call {

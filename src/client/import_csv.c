@@ -10,12 +10,25 @@
 
 #define ROW_BYTES_MAX (IMPORT_RECORD_MIB_MAX << 20)
 
+/* What database clients and spreadsheets write for a missing value. NA is a country. */
+static bool is_null(struct slice cell)
+{
+    static const char words[][8] = {"\\N",  "NULL",  "null",    "[NULL]", "<null>",  "(null)",
+                                    "#N/A", "#REF!", "#VALUE!", "#NAME?", "#DIV/0!", "#NUM!"};
+    bool found = false;
+
+    for (size_t i = 0; cell.len > 0 && cell.len < 8 && i < sizeof words / sizeof *words; i++) {
+        found |= cell.ptr[0] == words[i][0] && slice_eq(cell, slice_cstr(words[i]));
+    }
+    return found;
+}
+
 static void end_cell(void *text, size_t len, void *ctx)
 {
     struct import_csv *c = ctx;
     struct slice cell = slice_trim(slice_of(text, len));
 
-    cell.len = slice_eq(cell, SLICE("\\N")) ? 0 : cell.len;
+    cell.len = is_null(cell) ? 0 : cell.len;
     if (c->row.count == IMPORT_COLUMNS_MAX) {
         c->row.invalid = "the row has more than 16384 cells";
     } else {
@@ -156,9 +169,7 @@ void import_csv_end(struct import_csv *c)
 
 void import_csv_free(struct import_csv *c)
 {
-    if (c->started) {
-        csv_free(&c->parser);
-    }
+    csv_free(&c->parser);
     buf_free(&c->line);
     buf_free(&c->cells);
 }

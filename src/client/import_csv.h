@@ -13,7 +13,7 @@ struct import_row {
     const char *invalid; /* NULL, or why it cannot be read */
     char delimiter;
     size_t count;
-    struct slice cell[IMPORT_COLUMNS_MAX]; /* UTF-8, trimmed; \N is empty */
+    struct slice cell[IMPORT_COLUMNS_MAX]; /* UTF-8, trimmed; NULL and the like are empty */
 };
 
 /* Set the first two fields and zero the others. */

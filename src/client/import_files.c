@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
+#include "base/text.h"
 #include "client/import_split.h"
 #include "client/import_table.h"
 #include "client/import_zip.h"
@@ -131,24 +132,14 @@ static void start_csv(struct file *f, struct slice start)
     import_csv_add(f->csv, start);
 }
 
-static void replace_carriage_returns(char *text, size_t len)
-{
-    for (size_t i = 0; i < len; i++) {
-        text[i] = text[i] == '\r' ? '\n' : text[i];
-    }
-}
-
 static void split_cr_lines(struct import_split *split, struct slice text)
 {
-    char piece[4096];
-
     while (text.len > 0) {
-        size_t len = text.len < sizeof piece ? text.len : sizeof piece;
+        size_t left = text.len;
+        struct slice line = text_take_until(&text, '\r');
 
-        memcpy(piece, text.ptr, len);
-        replace_carriage_returns(piece, len);
-        import_split_add(split, slice_of(piece, len));
-        text = slice_from(text, len);
+        import_split_add(split, line);
+        import_split_add(split, line.len < left ? SLICE("\n") : SLICE(""));
     }
 }
 
@@ -158,8 +149,8 @@ static void detect(struct file *f)
 
     f->detected = true;
     f->cr_lines = import_format_has_cr_lines(start);
-    if (f->cr_lines) {
-        replace_carriage_returns(f->start.ptr, f->start.len);
+    for (size_t i = 0; f->cr_lines && i < start.len; i++) {
+        f->start.ptr[i] = start.ptr[i] == '\r' ? '\n' : start.ptr[i];
     }
     f->problem = f->start.failed ? "skipped: out of memory"
                                  : import_format_detect(f->name, start, &f->split.format);
@@ -343,26 +334,7 @@ static int add_name(void *ctx, const char *name)
 
 static int compare_names(const void *a, const void *b)
 {
-    return strcmp(*(char *const *)a, *(char *const *)b);
-}
-
-/* Returns a sorted array that points into `list`, or NULL without memory. */
-static char **sort_names(const struct buf *list, size_t *count)
-{
-    size_t n = 0;
-
-    for (size_t at = 0; at < list->len; at++) {
-        n += list->ptr[at] == '\0';
-    }
-    char **names = (char **)calloc(n + 1, sizeof *names);
-    if (names == NULL) {
-        return NULL;
-    }
-    for (size_t at = 0; at < list->len; at += strlen(list->ptr + at) + 1) {
-        names[(*count)++] = list->ptr + at;
-    }
-    qsort((void *)names, *count, sizeof *names, compare_names);
-    return names;
+    return slice_cmp(*(const struct slice *)a, *(const struct slice *)b);
 }
 
 /* A symbolic link may lead back to a folder that is being read. */
@@ -380,10 +352,19 @@ static void read_folder(struct import_files *run, const char *path, struct folde
 {
     struct err e = {0};
     int r = os_list(path, add_name, &folder->names);
-    size_t count = 0;
-    char **names = sort_names(&folder->names, &count);
+    struct buf index = {0};
 
-    if (r != 0 || names == NULL) {
+    for (struct slice rest = buf_slice(&folder->names); rest.len > 0;) {
+        struct slice name = text_take_until(&rest, '\0');
+
+        buf_put(&index, &name, sizeof name);
+    }
+    struct slice *names = (void *)index.ptr;
+    size_t count = index.len / sizeof *names;
+    if (count > 0) {
+        qsort(names, count, sizeof *names, compare_names);
+    }
+    if (r != 0 || index.failed) {
         (void)err_os(&e, r != 0 ? r : -ENOMEM, "list", path);
         report(run, &e);
     }
@@ -391,7 +372,7 @@ static void read_folder(struct import_files *run, const char *path, struct folde
         struct folder child = {.parent = folder};
         char child_path[OS_PATH_BYTES];
 
-        if (path_join(child_path, path, names[i], &e) != 0) {
+        if (path_join(child_path, path, names[i].ptr, &e) != 0) {
             report(run, &e);
         } else if (os_stat(child_path, &child.st) != 0 || S_ISREG(child.st.mode)) {
             open_and_read(run, child_path);
@@ -402,7 +383,7 @@ static void read_folder(struct import_files *run, const char *path, struct folde
             read_folder(run, child_path, &child);
         }
     }
-    free((void *)names);
+    buf_free(&index);
     buf_free(&folder->names);
 }
 

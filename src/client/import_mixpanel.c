@@ -23,15 +23,9 @@
     X(COUNTRY, "mp_country_code", "$geoip_country_code") \
     X(CITY, "$city", "$geoip_city_name")
 
-#define X(symbol, name, copy) symbol,
-enum { PROPERTIES(X) COUNT };
-#undef X
-#define X(symbol, name, copy) {name, sizeof(name) - 1},
-static const struct slice names[] = {PROPERTIES(X)};
-#undef X
-#define X(symbol, name, copy) copy,
-static const char *const copies[] = {PROPERTIES(X)};
-#undef X
+enum { PROPERTIES(IMPORT_SYMBOL) COUNT };
+static const struct slice names[] = {PROPERTIES(IMPORT_NAME)};
+static const char *const copies[] = {PROPERTIES(IMPORT_COPY)};
 
 static bool is_device(struct slice id)
 {
@@ -44,8 +38,8 @@ static struct slice without_prefix(struct slice id)
 }
 
 /* After a merge, distinct_id is any of the person's IDs, even another device's. So the ID that the
- * event was sent with is preferred. */
-static void read_ids(const struct slice *p, struct import_call *call)
+ * event was sent with is preferred. Returns distinct_id if it must be joined with the user. That is not so for an event that was sent as the device, which may be shared. */
+static struct slice read_ids(const struct slice *p, struct import_call *call)
 {
     struct slice sent = import_either(p[SENT_ID], p[DISTINCT_ID]);
     struct slice user = is_device(sent) ? p[DISTINCT_ID] : sent;
@@ -55,6 +49,8 @@ static void read_ids(const struct slice *p, struct import_call *call)
     call->user = is_device(user) ? SLICE("") : user;
     call->device =
         without_prefix(import_either(p[ANON_ID], import_either(p[ANON_DISTINCT_ID], device)));
+    bool as_user = slice_eq(sent, user) || !slice_eq(without_prefix(sent), call->device);
+    return as_user && !slice_eq(user, p[DISTINCT_ID]) ? without_prefix(p[DISTINCT_ID]) : SLICE("");
 }
 
 /* Mixpanel's rule for duplicates. An export has seconds or milliseconds, so seconds count. */
@@ -108,7 +104,7 @@ const char *import_mixpanel(struct slice record, struct import_line *out)
     if (!import_time(p[TIME], &call.time_us)) {
         return IMPORT_BAD_TIME;
     }
-    read_ids(p, &call);
+    struct slice joined = read_ids(p, &call);
     bool is_view = slice_eq(event, SLICE("$mp_web_page_view"));
     if (is_view) {
         call.event = SLICE("$pageview");
@@ -123,12 +119,15 @@ const char *import_mixpanel(struct slice record, struct import_line *out)
     }
     put_uuid(out, event, p, call.time_us, properties);
     import_put_text(b, "library", p[LIBRARY]);
-    jw_object(b, "properties");
-    for (size_t i = 0; i < COUNT; i++) {
-        if (copies[i] != NULL) {
-            import_put_text(b, copies[i], p[i]);
-        }
+    if (joined.len > 0 && alias.len == 0) {
+        import_open_person(b, joined);
+        jw_end_object(b);
     }
+    if (!is_view && !slice_eq(p[LIBRARY], SLICE("web"))) {
+        p[PATH].len = 0; /* a server's path can be a secret */
+    }
+    jw_object(b, "properties");
+    import_put_copies(b, copies, p, COUNT);
     if (is_view && p[REFERRER].len == 0) {
         jw_cstr(b, "$referrer", "$direct");
     }

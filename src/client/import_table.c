@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "client/import_cell.h"
 
 #define TITLE_LINES_MAX    100
 #define SPREADSHEET_DIGITS 15
@@ -72,25 +73,15 @@ static void try_header(struct import_table *t, const struct import_row *row)
     }
 }
 
-static size_t count_leading(struct slice text, const char *characters)
-{
-    size_t n = 0;
-
-    while (n < text.len && text.ptr[n] != '\0' && strchr(characters, text.ptr[n]) != NULL) {
-        n++;
-    }
-    return n;
-}
-
 /* Spreadsheets keep 15 digits of a number, and write it as 1.23457E+17 or pad it with zeros. A
  * real ID can end in zeros too, so those get only a warning. */
 static bool is_rounded(struct import_table *t, struct slice id)
 {
-    size_t digits = count_leading(id, "0123456789.,");
+    size_t digits = import_cell_span(id, "0123456789.,");
     struct slice rest = slice_from(id, digits), tail = slice_from(id, SPREADSHEET_DIGITS);
     uint64_t exponent;
 
-    if (rest.len == 0 && tail.len > 1 && count_leading(tail, "0") == tail.len &&
+    if (rest.len == 0 && tail.len > 1 && import_cell_span(tail, "0") == tail.len &&
         !t->warned_of_zeros) {
         t->warned_of_zeros = true;
         t->warning = "an ID has only zeros after 15 digits; a spreadsheet may have rounded it";
@@ -166,4 +157,5 @@ void import_table_free(struct import_table *t)
 {
     buf_free(&t->names);
     buf_free(&t->paths);
+    buf_free(&t->escaped);
 }

@@ -23,8 +23,8 @@ struct import_table {
     const char *(*convert)(struct import_table *, const struct import_row *, struct import_line *);
     size_t count, time_index;
     int64_t time_us; /* of the row that is being converted */
-    bool warned_of_zeros, warned_of_thousands;
-    struct buf names, paths;
+    bool warned_of_zeros, warned_of_numbers;
+    struct buf names, paths, escaped;
     char message[300];
     struct import_column column[IMPORT_COLUMNS_MAX];
     const struct import_column *filled[IMPORT_COLUMNS_MAX]; /* scratch for import_columns */

@@ -15,27 +15,23 @@
     X(BROWSER, "browser", NULL)                         \
     X(SYSTEM, "os", NULL)                               \
     X(DEVICE, "device", NULL)                           \
-    X(VISIT, "visit_id", "$session_id")                 \
+    X(VISIT, "visit_id", NULL)                          \
     X(HOST, "hostname", "$host")                        \
-    X(PATH, "url_path", "$pathname")                    \
+    X(PATH, "url_path", NULL)                           \
     X(REFERRER, "referrer_domain", "$referring_domain") \
     X(TITLE, "page_title", "title")                     \
     X(COUNTRY, "country", "$geoip_country_code")        \
     X(CITY, "city", "$geoip_city_name")                 \
     X(LANGUAGE, "language", "$browser_language")        \
-    X(USER, "distinct_id", "$user_id")                  \
+    X(USER, "distinct_id", NULL)                        \
+    X(SCREEN, "screen", "screen")                       \
     X(UTM_SOURCE, "utm_source", "utm_source")           \
     X(UTM_MEDIUM, "utm_medium", "utm_medium")           \
     X(UTM_CAMPAIGN, "utm_campaign", "utm_campaign")
 
-#define X(symbol, name, property) symbol,
-enum { COLUMNS(X) OTHER };
-#undef X
-#define X(symbol, name, property) {name, property},
-static const struct {
-    const char *name, *property;
-} columns[] = {COLUMNS(X)};
-#undef X
+enum { COLUMNS(IMPORT_SYMBOL) OTHER };
+static const struct slice names[] = {COLUMNS(IMPORT_NAME)};
+static const char *const copies[] = {COLUMNS(IMPORT_COPY)};
 
 static void put_url(struct import_line *out, const char *name, struct slice host, struct slice path,
                     struct slice query)
@@ -51,7 +47,7 @@ static void put_url(struct import_line *out, const char *name, struct slice host
     buf_put_slice(url, query);
     buf_put_cstr(url, path.len > 0 ? "#" : "");
     buf_put_slice(url, path);
-    jw_text(&out->text, name, buf_slice(url));
+    import_put_text(&out->text, name, buf_slice(url));
 }
 
 /* Older versions of Umami keep campaigns only in the query string. */
@@ -91,54 +87,63 @@ static struct slice event_name(const struct slice *cells)
                          cells[NAME]);
 }
 
+/* Fills `v` with the escaped text of each known column. False without memory. */
+static bool escape_cells(struct import_table *t, const struct slice *cells, struct slice *v)
+{
+    size_t at[OTHER + 1] = {0};
+
+    buf_clear(&t->escaped);
+    for (size_t i = 0; i < OTHER; i++) {
+        json_put_string(&t->escaped, import_either(cells[i], SLICE("")));
+        at[i + 1] = t->escaped.len;
+    }
+    for (size_t i = 0; i < OTHER && !t->escaped.failed; i++) {
+        v[i] = slice_of(t->escaped.ptr + at[i] + 1, at[i + 1] - at[i] - 2);
+    }
+    return !t->escaped.failed;
+}
+
 static const char *convert(struct import_table *t, const struct import_row *row,
                            struct import_line *out)
 {
-    struct slice v[OTHER + 1] = {0};
+    struct slice cells[OTHER + 1] = {0}, v[OTHER] = {0};
     struct buf *b = &out->text;
 
     for (size_t i = 0; i < t->count; i++) {
-        v[t->column[i].role] = row->cell[i];
+        cells[t->column[i].role] = row->cell[i];
     }
-    if (v[EVENT_ID].len == 0 || v[VISITOR].len == 0) {
+    if (cells[EVENT_ID].len == 0 || cells[VISITOR].len == 0) {
         return "event_id or session_id is empty";
     }
-    if (event_name(v).len == 0) {
-        return "event_name is empty, and event_type is not that of a page view";
+    bool escaped = escape_cells(t, cells, v);
+    struct import_call call = {SLICE("track"), event_name(v), v[USER], v[VISITOR], t->time_us};
+    const char *invalid = escaped ? import_open_call(b, &call) : "out of memory";
+    if (invalid != NULL) {
+        return invalid;
     }
-    buf_put_char(b, '{');
-    jw_text(b, "event", event_name(v));
-    jw_text(b, "distinct_id", v[VISITOR]);
-    json_put_name(b, "timestamp");
-    import_put_time(b, t->time_us);
-    jw_text(b, "uuid", v[EVENT_ID]);
+    import_put_text(b, "uuid", v[EVENT_ID]);
+    import_put_text(b, "session_id", v[VISIT]);
     jw_object(b, "properties");
+    import_put_copies(b, copies, v, OTHER);
     for (size_t i = 0; i < t->count; i++) {
-        const struct import_column *c = &t->column[i];
-        const char *name = c->role == OTHER ? c->name.ptr : columns[c->role].property;
-
-        if (name != NULL && name[0] != '\0' && row->cell[i].len > 0) {
-            import_put_comma(b);
-            json_put_string(b, slice_cstr(name));
-            buf_put_char(b, ':');
-            json_put_string(b, row->cell[i]);
+        if (t->column[i].role == OTHER && t->column[i].name.len > 0 && row->cell[i].len > 0) {
+            jw_text(b, t->column[i].name.ptr, row->cell[i]);
         }
     }
     for (int i = UTM_SOURCE; i <= UTM_CAMPAIGN; i++) {
-        put_parameter(out, columns[i].name, v[i].len == 0 ? v[QUERY] : SLICE(""));
+        put_parameter(out, copies[i], v[i].len == 0 ? cells[QUERY] : SLICE(""));
     }
     put_url(out, "$current_url", v[HOST], v[PATH], v[QUERY]);
+    /* A server has no screen, and its path can be a secret. */
+    if (slice_eq(call.event, SLICE("$pageview")) || v[SCREEN].len > 0) {
+        import_put_text(b, "$pathname", text_take_until(&v[PATH], '#'));
+    }
     if (v[REFERRER].len > 0) {
         put_url(out, "$referrer", v[REFERRER], v[REFERRER_PATH], v[REFERRER_QUERY]);
     } else {
         jw_cstr(b, "$referrer", "$direct");
     }
-    out->scratch.len = 0;
-    json_put_string(&out->scratch, v[BROWSER]);
-    size_t split = out->scratch.len;
-    json_put_string(&out->scratch, v[SYSTEM]);
-    import_put_device(b, import_text(slice_of(out->scratch.ptr, split)),
-                      import_text(slice_from(buf_slice(&out->scratch), split)), v[DEVICE]);
+    import_put_device(b, v[BROWSER], v[SYSTEM], v[DEVICE]);
     buf_put_cstr(b, "}}");
     return NULL;
 }
@@ -148,7 +153,7 @@ void import_umami_start(struct import_table *t)
     bool has[OTHER + 1] = {0};
 
     for (struct import_column *c = t->column; c < t->column + t->count; c++) {
-        while (c->role < OTHER && !import_table_is(c->name, columns[c->role].name)) {
+        while (c->role < OTHER && !import_table_is(c->name, names[c->role].ptr)) {
             c->role++;
         }
         has[c->role] = true;

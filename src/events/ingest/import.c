@@ -4,6 +4,7 @@
  * The format is detected for each line. Nothing in the result depends on the clock, the caller's
  * key or the line's position, so a second import finds only duplicates. A value that live capture
  * would replace, such as an unreadable time, makes the line invalid: it can be fixed and resent. */
+#include "base/text.h"
 #include "events/ingest/identity.h"
 #include "events/ingest/posthog_fields.h"
 #include "events/ingest/times.h"
@@ -223,6 +224,10 @@ static const char *read_time(struct row *row)
         return "timestamp is missing";
     }
     bool ambiguous = value.len > 4 && memchr(value.ptr, '/', 4) != NULL; /* "01/02/2024" */
+    struct slice text = value;
+    uint64_t n;
+    text = json_string_raw(value, &text) ? text : value;
+    ambiguous |= text_number(text, 12, &n) && n / 10000000000 == 20; /* 202401311200 is not 1976 */
     if (ambiguous || !posthog_time(value, &in.timestamp_us)) {
         return "timestamp is unreadable or ambiguous; write it as 2024-01-31T12:00:00Z";
     }

@@ -52,6 +52,7 @@ static bool read_api_person(struct slice person, struct exported_person *out,
         if (slice_eq(name, SLICE("distinct_ids")) && json_type_of(value) == JSON_ARRAY) {
             out->distinct_ids = value;
         }
+        out->anonymous_id = slice_eq(name, SLICE("anonymous_id")) ? value : out->anonymous_id;
         *properties = slice_eq(name, SLICE("properties")) ? value : *properties;
         out->identified |= slice_eq(name, SLICE("is_identified")) && slice_eq(value, SLICE("true"));
     }

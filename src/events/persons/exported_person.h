@@ -10,6 +10,7 @@
 struct exported_person {
     struct slice id;           /* PostHog's, or else the first of distinct_ids */
     struct slice distinct_ids; /* a JSON array, or empty */
+    struct slice anonymous_id; /* JSON: a device that the user claims; or empty */
     struct slice properties;   /* a strict JSON object, or empty */
     int64_t time_us;           /* of the properties; 0 for the time of the event */
     bool identified, deleted;

@@ -446,6 +446,18 @@ static int apply_stated(struct store *s, struct person_cache *cache,
     if (r == 0 && person.id.len != 0 && person.distinct_ids.len != 0) {
         r = apply_listed(s, cache, event, &person, deferred, e);
     }
+    if (r == 0 && person.anonymous_id.len != 0) {
+        struct effect claim = start_effect(cache, event);
+
+        buf_clear(&memory);
+        claim.kind = SEGMENT_CALL;
+        claim.link.other_id.text = id_from_json(person.anonymous_id, &memory);
+        if (memory.failed) {
+            r = err_set(e, ERR_NO_MEMORY, "out of memory for a distinct id");
+        } else if (!slice_eq(claim.link.other_id.text, claim.link.id.text)) {
+            r = apply_effect(s, event, &claim, deferred, e);
+        }
+    }
     buf_free(&memory);
     buf_free(&f.other_text);
     return r;

@@ -68,7 +68,8 @@ def test_cells_get_types(preview):
     (b"e,u,01/02/2024,", '"01/02/2024": the time is missing, unreadable or ambiguous'), (b"e,u,45322.5,", "45322.5"),
     (b"e,1.23457E+17,2024-01-31,", "a spreadsheet has rounded"), (b"e,Zo\xeb,2024-01-31,", "not UTF-8"),
     (b"e,u,2024-01-31", "this row has 3"), (b"e,u,2024-01-31,a,b", "this row has 5"),
-    (b"e,,2024-01-31,", "distinct_id"),
+    (b"e,,2024-01-31,", "distinct_id"), (b"e,NULL,2024-01-31,", "distinct_id"), (b"e,#N/A,2024-01-31,", "distinct_id"),
+    (b"e,u,202401311200,", "ambiguous"), (b"e,u,20240131120000,", "ambiguous"),
     (b'e,u,2024-01-31,"a\ne,u,2024-01-31,"b"', "skipped to the end of line 6"), (b"," * 20000, "16384 cells")],
     ids=lambda value: value[:20])
 def test_a_doubtful_row_is_named_with_its_cause(preview, row, cause):
@@ -107,3 +108,41 @@ def test_the_summary_is_bounded_and_masks_control_characters():
     assert lines[:5] == ["Format: CSV", "Period: 2024-01-31T12:00:00Z to 2024-03-01T00:00:00Z",
                          "Events, including duplicates:", "2 order", "1 a?[2J"]
     assert lines[-3] == "7 (other names)" and lines[-1].startswith("1008 events") and "\x1b" not in out
+
+
+@pytest.mark.parametrize("delimiter, cell, value, warns", [
+    ("\t", "9,5", 9.5, False), (",", '"9,5"', "9,5", True), (";", "1.234", "1.234", True), ("\t", "1.234", 1.234, True),
+    (",", "1.234", 1.234, False), (";", "-1.234.567", "-1.234.567", True), ("\t", "1,234", "1,234", True),
+    (";", "0.125", 0.125, False), (";", "1234,567", 1234.567, False), (";", "10.100.100.100", "10.100.100.100", False)])
+def test_an_ambiguous_number_gets_a_warning(preview, delimiter, cell, value, warns):
+    shown, messages = preview((HEADER + ROW).replace(",", delimiter).replace("Zoë", cell))
+    assert shown["example"]["properties"] == {"note": value} and ("is ambiguous" in messages) == warns
+    if isinstance(value, float):
+        assert shown == preview(HEADER + ROW.replace("Zoë", f"{value}0"))[0]
+
+
+def test_versions_and_group_keys_stay_text(preview):
+    names = ("$os_version", "appVersion", "$browser_version", "conversion", "$groups.firm")
+    header = HEADER.replace("note", ",".join("properties." + name for name in names))
+    assert preview(header + ROW.replace("Zoë", "10.10,2,120,1,42"))[0]["example"]["properties"] == {
+        "$os_version": "10.10", "appVersion": "2", "$browser_version": 120, "conversion": 1, "$groups": {"firm": "42"}}
+
+
+def test_a_database_null_is_an_empty_cell(preview):
+    text = "event_id,session_id,created_at,event_type,url_path,referrer_domain,utm_campaign,distinct_id\n"
+    text += "018d5f3a-0000-7000-8000-000000000011,s,2024-01-31,1,/"
+    for null in ("NULL", "null", "\\N", "[NULL]"):
+        assert preview(text + f",{null}" * 3) == preview(text + ",,,")
+
+
+def test_a_date_without_separators_is_no_unix_time_in_json(preview):
+    for time in (202401311200, "202401311200"):
+        assert "ambiguous" in preview(json.dumps({"event": "e", "distinct_id": "u", "timestamp": time}), 4)[1]
+
+
+@pytest.mark.parametrize("family, system, device", [
+    ("Samsung Galaxy Phone", "Android", "Mobile"), ("Samsung Galaxy Tab", "Android", "Tablet"),
+    ("Apple iPad", "iOS", "Tablet"), ("Linux", "Linux", "Desktop"), ("Acme", None, None)])
+def test_amplitudes_device_family_is_no_operating_system(preview, family, system, device):
+    shown = preview((SAMPLES / "amplitude.jsonl").read_text().replace("Mac", family))[0]["example"]["properties"]
+    assert (shown["$device"], shown.get("$os"), shown.get("$device_type")) == (family, system, device)

@@ -130,6 +130,66 @@ def test_umami(client, workdir):
     assert funnel(client) == [2, 1]
 
 
+def amplitude(user, device, **fields):
+    return {"event_type": "e", "event_time": "2024-01-31 12:00:00", "user_id": user, "device_id": device, **fields}
+
+
+def umami(*rows):
+    return "event_id,created_at,session_id,distinct_id,event_type,event_name,url_path,screen\n" + "".join(
+        f"{uuid.uuid4()},2024-01-31,{row}\n" for row in rows)
+
+
+def senders(client):
+    client.settle()
+    return sorted(row["distinct_id"] for row in client.view("events"))
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_mixpanels_three_ids_are_one_person(client, step):
+    records = [mixpanel("e", "d5", device_id="d5"),
+               mixpanel("e", "d5", device_id="d6", user_id="eve", distinct_id_before_identity="eve"),
+               mixpanel("e", "d7", NOON + 1, device_id="d6", user_id="bob"),
+               mixpanel("$identify", "d5", NOON + 2, distinct_id_before_identity="d6", anon_id="d6", identified_id="x")]
+    assert load(client, lines(records[::step])) == (4, 0, 0)
+    client.settle()
+    assert client.profiles().keys() == {"d5 d6 eve", "bob d7", "x"}
+
+
+def test_amplitudes_session_minus_one_joins_a_device_without_a_session(client):
+    load(client, lines(amplitude(user, "pc", session_id=-1) for user in (None, "ann")))
+    client.settle()
+    assert client.view("sessions") == [] and client.profiles() == {"ann pc": {}}
+    client.cli("rebuild", "--yes")
+    client.settle()
+    assert client.profiles() == {"ann pc": {}}
+
+
+def test_erasure_reaches_an_umami_user_but_not_a_later_import(client):
+    text = umami("s1,,1,,/#/pricing,", "s1,ann,1,,/#/pricing,", "s2,ann,1,,/docs#top,", 's3,,1,,/a"b,')
+    load(client, text)
+    check_traffic(client, (2, 3, 4), pages={"/#/pricing": 1, "/docs": 1, '/a"b': 1})
+    client.cli("erase", "ann", "--yes")
+    assert load(client, text) == (0, 4, 0) and senders(client) == ["s3"]
+    load(client, lines(amplitude(user, "s1", user_properties={"plan": "pro"}) for user in ("ann", None)))
+    load(client, umami("s4,ann,1,,/,", "s4,,1,,/,"))
+    assert senders(client) == ["ann", "ann", "s1", "s3", "s4"] and client.profiles() == {}
+    for name in ("ann", "s1", "s4"):
+        client.cli("erase", name, "--yes")
+    assert senders(client) == ["s3"]
+
+
+def test_a_servers_url_becomes_no_page(client):
+    records = [mixpanel("e", "a"), mixpanel("e", "b")]
+    records[0]["properties"] |= {"current_url_path": "/secret"}
+    records[1]["properties"] |= {"current_url_path": "/mixpanel", "mp_lib": "web"}
+    load(client, lines(records))
+    load(client, lines([amplitude("a", "pc", event_properties={"[Amplitude] Page Path": "/secret"})]))
+    load(client, umami("s,,2,e,/secret,", "s,,2,e,/umami,800x600"))
+    client.settle()
+    paths = [json.loads(row["properties"]).get("$pathname", "") for row in client.view("events")]
+    assert sorted(paths) == ["", "", "", "/mixpanel", "/umami"]
+
+
 def flatten(value, path=()):
     if not isinstance(value, (dict, list)):
         return {".".join(path): value}
