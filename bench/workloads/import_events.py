@@ -27,7 +27,8 @@ from typing import Any
 
 from bench.workloads.receipts import BATCH, ROUNDS, SMOKE, Server
 
-EVENTS = int(os.environ.get("EVENTS", 10_000 if SMOKE else 300_000))
+EVENTS = int(os.environ.get("EVENTS", 10_000 if SMOKE else 150_000))
+FORMAT_EVENTS = 30_000  # many batches, because conversion overlaps the commit of earlier ones
 CONNECTIONS = 16
 # Each format, and the JSON Lines that it is compared with. In `persons`, every event also states its person.
 FORMATS = {"posthog_csv": "lines", "flat_csv": "lines", "any_csv": "lines", "umami": "lines", "mixpanel": "persons",
@@ -108,7 +109,7 @@ def import_file(server: Server, path: pathlib.Path) -> float:
         while process.poll() is None:
             with contextlib.suppress(IndexError):
                 peak_kib = int(pathlib.Path(f"/proc/{process.pid}/status").read_text().split("VmHWM:")[1].split()[0])
-            time.sleep(0.01)
+            time.sleep(0.002)
     if process.returncode != 0:
         raise RuntimeError("the import failed")
     print(f"import file={path.name} peak_mib={peak_kib / 1024:.1f}")
@@ -158,7 +159,7 @@ def compare(build: pathlib.Path, directory: pathlib.Path) -> None:
     os.sync()
     measure(build, directory, "tenth", lines[:EVENTS // 10])
     compare_rates(build, directory, {"plain": "capture", "gzip": "capture"}, lines)
-    compare_formats(build, directory, lines[:EVENTS // 10])
+    compare_formats(build, directory, lines[:FORMAT_EVENTS])
 
 
 if __name__ == "__main__":
