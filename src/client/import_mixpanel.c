@@ -38,7 +38,8 @@ static struct slice without_prefix(struct slice id)
 }
 
 /* After a merge, distinct_id is any of the person's IDs, even another device's. So the ID that the
- * event was sent with is preferred. Returns distinct_id if it must be joined with the user. That is not so for an event that was sent as the device, which may be shared. */
+ * event was sent with is preferred. Returns distinct_id if it must be joined with the user.
+ * That is not so for an event that was sent as the device, which may be shared. */
 static struct slice read_ids(const struct slice *p, struct import_call *call)
 {
     struct slice sent = import_either(p[SENT_ID], p[DISTINCT_ID]);
