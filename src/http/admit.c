@@ -314,6 +314,8 @@ void http_conn_begin(struct http_conn *c, const char *p, size_t n)
     c->scan = (struct http_head_scan){0};
     c->head_start_ms = 0;
     c->blank_lines = 0;
+    c->used = true;
+    c->server->last_request_ms = c->server->now_ms;
     if (req == NULL) {
         http_conn_close(c);
         return;

@@ -88,7 +88,7 @@ static bool decide_close(struct http_request *req)
     bool last = req->conn != NULL && TAILQ_NEXT(req, link) == NULL;
 
     req->close = req->close || req->body_due;
-    if (last && req->server->stopping) {
+    if (last && (req->server->stopping || req->conn->single_use)) {
         req->close = true;
     }
     if (req->close && last && req->conn->state != HTTP_CONN_DRAIN) {

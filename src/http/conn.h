@@ -141,6 +141,8 @@ struct http_conn {
     bool refused;      /* was accepted past connections_max */
     bool shut;         /* our side has ended, the rest is lingering */
     bool away;         /* the descriptor is with the thread of the only request */
+    bool used;         /* has had a request */
+    bool single_use;   /* closes after its first response */
     bool dead;
     bool dirty;
     bool runnable;
@@ -152,7 +154,8 @@ struct http_listener {
     int fd;
     bool unix_socket;
     unsigned site;
-    char *path; /* of a Unix socket */
+    bool catching_up; /* with the connections that waited for this process */
+    char *path;       /* of a Unix socket */
     uint64_t inode;
     uint64_t device;
 };
@@ -177,7 +180,8 @@ struct http_server {
     struct http_listener listeners[HTTP_LISTENERS_MAX];
     unsigned listener_count;
     bool accept_paused;
-    int fd_max; /* a connection with this descriptor or a higher one is turned away */
+    bool hands_over; /* a listening socket outlives this process */
+    int fd_max;      /* a connection with this descriptor or a higher one is turned away */
     struct http_pool pool;
     struct http_threads threads;
     unsigned jobs; /* handed to the pool or to a thread, and not yet back */
@@ -198,6 +202,9 @@ struct http_server {
     uint64_t now_ms; /* CLOCK_MONOTONIC at the start of the turn */
     uint64_t sweep_ms;
     uint64_t tick_ms;
+    uint64_t started_ms;
+    uint64_t stop_ms;
+    uint64_t last_request_ms;
     uint64_t grace_end_ms;
     uint64_t date_second;
     char date[40]; /* "Date: Mon, 30 Nov 2026 09:00:00 GMT\r\n" */
@@ -208,6 +215,10 @@ struct http_server {
     bool again;        /* the turn hook has more to do */
     char *read_buffer; /* HTTP_READ_BYTES */
 };
+
+/* ---- drain.c ---- */
+/* For a stopping server that hands over: ends the connection if it should delay the stop no more. */
+void http_conn_drain(struct http_conn *c);
 
 /* ---- evict.c ---- */
 /* Closes another connection in favour of the accepted descriptor. False if none may be closed. */

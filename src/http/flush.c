@@ -265,7 +265,7 @@ void http_conn_flush(struct http_conn *c)
             finish(c);
         } else if (http_conn_idle(c)) {
             c->idle_since_ms = c->server->now_ms;
-            if (c->server->stopping) {
+            if (c->server->stopping && !c->server->hands_over) {
                 c->state = HTTP_CONN_DRAIN;
                 finish(c);
             }

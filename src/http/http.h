@@ -165,10 +165,16 @@ void http_free(struct http_server *s);
  * "already in use". *port (may be NULL) is the bound port. */
 int http_listen_tcp(struct http_server *s, const char *address, unsigned *port,
                     struct err *e) MUST_CHECK;
-/* The same for an address that serves only the routes of this site; the other listeners have site
+/* How a listening socket outlives the process, so that connections wait during a restart. */
+struct http_handover {
+    int fd;                /* a socket that already listens on the address, or -1 */
+    bool (*store)(int fd); /* optional: is offered a new socket; true if it has kept a copy */
+};
+bool http_is_bound_to(int fd, const char *address);
+/* http_listen_tcp for an address that serves only the routes of this site; the other listeners have site
  * 0. Those routes must authenticate their clients, so any address is accepted. */
-int http_listen_site(struct http_server *s, const char *address, unsigned site, unsigned *port,
-                     struct err *e) MUST_CHECK;
+int http_listen_site(struct http_server *s, const char *address, unsigned site,
+                     struct http_handover handover, unsigned *port, struct err *e) MUST_CHECK;
 /* A Unix socket with mode 0600. A stale file (nobody answers a connect) is replaced, a live one is
  * ERR_REFUSED, anything that is no socket is left alone (ERR_REFUSED). Removed by http_free when it
  * is still ours (same inode). */

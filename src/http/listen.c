@@ -26,7 +26,8 @@
 #include "http/conn.h"
 #include "os/os.h"
 
-#define BACKLOG          1024
+#define BACKLOG          65535 /* the kernel lowers it to net.core.somaxconn */
+#define CATCH_UP_MS      10000u
 #define ACCEPTS_PER_TURN 64
 
 union address {
@@ -126,17 +127,29 @@ static int set_options(int fd, int family)
 
 int http_listen_tcp(struct http_server *s, const char *address, unsigned *port, struct err *e)
 {
-    return http_listen_site(s, address, 0, port, e);
+    return http_listen_site(s, address, 0, (struct http_handover){.fd = -1}, port, e);
 }
 
-int http_listen_site(struct http_server *s, const char *address, unsigned site, unsigned *port,
-                     struct err *e)
+bool http_is_bound_to(int fd, const char *address)
+{
+    union address wanted, bound = {0};
+    unsigned len = 0, bound_len = sizeof bound;
+    bool loopback;
+
+    return parse_address(address, &wanted, &len, &loopback) &&
+           os_getsockname(fd, &bound.any, &bound_len) == 0 && bound_len == len &&
+           memcmp(&wanted, &bound, len) == 0;
+}
+
+int http_listen_site(struct http_server *s, const char *address, unsigned site,
+                     struct http_handover handover, unsigned *port, struct err *e)
 {
     union address a;
     union address bound = {0};
     unsigned len = 0;
     unsigned bound_len = sizeof bound;
     bool loopback = false;
+    bool inherited = handover.fd >= 0;
     int result;
     int fd;
 
@@ -152,16 +165,16 @@ int http_listen_site(struct http_server *s, const char *address, unsigned site, 
             "refusing to listen on %s without a token: set token_file, or use a loopback address",
             address);
     }
-    fd = os_socket(a.any.sa_family, SOCK_STREAM, 0);
+    fd = inherited ? handover.fd : os_socket(a.any.sa_family, SOCK_STREAM, 0);
     if (fd < 0) {
         return err_os(e, fd, "socket", address);
     }
-    result = set_options(fd, a.any.sa_family);
+    result = inherited ? 0 : set_options(fd, a.any.sa_family);
     if (result != 0) {
         result = err_os(e, result, "setsockopt", address);
         goto out;
     }
-    result = os_bind(fd, &a.any, len);
+    result = inherited ? 0 : os_bind(fd, &a.any, len);
     if (result == -EADDRINUSE) {
         result = err_set(e, ERR_REFUSED, "%s is already in use by another program", address);
         goto out;
@@ -181,6 +194,8 @@ int http_listen_site(struct http_server *s, const char *address, unsigned site, 
     result = add_listener(s, fd, false, address, e);
     if (result == 0) {
         s->listeners[s->listener_count - 1].site = site;
+        s->listeners[s->listener_count - 1].catching_up = inherited;
+        s->hands_over |= inherited || (handover.store != NULL && handover.store(fd));
     }
 out:
     if (result != 0) {
@@ -279,6 +294,8 @@ void http_listeners_close(struct http_server *s)
 {
     for (unsigned i = 0; i < s->listener_count; i++) {
         if (s->listeners[i].fd >= 0) {
+            /* While another process has a copy, closing would leave it in epoll. */
+            (void)os_epoll_ctl(s->epoll_fd, EPOLL_CTL_DEL, s->listeners[i].fd, NULL);
             (void)os_close(s->listeners[i].fd);
             s->listeners[i].fd = -1;
         }
@@ -382,11 +399,19 @@ static void take_connection(struct http_server *s, int fd, const struct http_lis
         return;
     }
     c->site = l->site;
+    c->single_use = l->catching_up && s->conn_count > max / 2;
 }
 
+/* More than connections_max may have waited during a restart. They stay in the backlog until
+ * there is room, which those before them make by closing after one response. */
 void http_listener_accept(struct http_server *s, struct http_listener *l)
 {
+    l->catching_up = l->catching_up && s->now_ms - s->started_ms < CATCH_UP_MS;
     for (int i = 0; i < ACCEPTS_PER_TURN && l->fd >= 0; i++) {
+        if (l->catching_up && s->conn_count >= s->config.limits.connections_max) {
+            watch_listeners(s, false);
+            return;
+        }
         int fd = os_accept(l->fd);
 
         if (fd >= 0) {
@@ -394,6 +419,7 @@ void http_listener_accept(struct http_server *s, struct http_listener *l)
             continue;
         }
         if (fd == -EAGAIN) {
+            l->catching_up = false;
             return;
         }
         if (fd == -ECONNABORTED || fd == -EPROTO || fd == -EPERM) {

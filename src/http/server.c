@@ -10,6 +10,7 @@
  * any end), open requests get grace_ms; a second signal ends the grace.
  * Then connections are cut, and the loop goes on only until every job has come back, since jobs
  * work on what doors own. The bodies that threads read (away.c) end at once, with the stop.
+ * If a listening socket outlives the process, drain.c decides when connections end.
  *
  * Memory, at the default limits, worst case: connections_max times (the connection, 128 KiB of
  * input set aside, a queue of HTTP_QUEUE_BYTES_MAX and one more head) = 416 MiB, only when every
@@ -139,6 +140,7 @@ static int open_descriptors(struct http_server *s, struct err *e)
 static void start_clocks(struct http_server *s)
 {
     s->now_ms = os_clock_mono_ns() / 1000000;
+    s->started_ms = s->now_ms;
     s->tick_ms = s->now_ms + TICK_MS;
     s->sweep_ms = s->now_ms + HTTP_SWEEP_MS;
     http_date_update(s);
@@ -285,6 +287,7 @@ static void begin_stop(struct http_server *s)
     struct http_conn *c = TAILQ_FIRST(&s->conns);
 
     s->stopping = true;
+    s->stop_ms = s->last_request_ms = s->now_ms;
     s->grace_end_ms = s->now_ms + s->config.limits.grace_ms;
     http_listeners_close(s);
     if (s->config.hooks.stopping != NULL) {
@@ -298,7 +301,7 @@ static void begin_stop(struct http_server *s)
         if (http_conn_idle(c)) {
             http_conn_readable(c); /* a request may have arrived already */
         }
-        if (quiet && !c->dead && http_conn_idle(c)) {
+        if (quiet && !s->hands_over && !c->dead && http_conn_idle(c)) {
             http_conn_close(c); /* its last answer has long arrived: nothing to linger for */
             c = next;
             continue;
@@ -413,6 +416,9 @@ static void sweep(struct http_server *s)
         struct http_conn *next = TAILQ_NEXT(c, link);
 
         http_conn_sweep(c);
+        if (s->stopping && s->hands_over && !c->dead) {
+            http_conn_drain(c);
+        }
         c = next;
     }
     http_threads_sweep(s);

@@ -30,6 +30,7 @@
 #include "jobs/jobs.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "os/systemd.h"
 #include "server/serve_capture.h"
 #include "server/serve_disk.h"
 #include "server/serve_internal.h"
@@ -407,6 +408,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
                              : artifacts_start(&sv->artifacts, sv->server, e);
     }
     if (r == 0) {
+        systemd_notify("READY=1");
         r = http_run(sv->server, e);
         stall_set_busy(STALL_LOOP, false);
     }
@@ -536,7 +538,10 @@ int serve_run(const struct config *c, struct err *e)
     for (size_t i = 0, n = config_problems(c, problems); i < n; i++) {
         problem_raise(problems[i], "", "public_url is %s", c->public_url);
     }
-    int r = serve(&sv, c, e);
+    int r = systemd_open(e);
+    if (r == 0) {
+        r = serve(&sv, c, e);
+    }
     watchdog_stop();
     spawner_stop(&sv.spawner);
     country_close(sv.capture_options.countries);

@@ -8,6 +8,7 @@
 #include "base/log.h"
 #include "console/console.h"
 #include "mcp/endpoint.h"
+#include "os/systemd.h"
 #include "server/serve_internal.h"
 
 #define THREADS_BESIDE 32 /* for questions, beside those of uploads_max writers */
@@ -66,9 +67,20 @@ int serve_make_routes(struct serve *sv, struct err *e)
     return 0;
 }
 
+/* A node of a cluster stores no socket: a refusal sends its load balancer to another node. */
+static struct http_handover find_handover(const struct config *c, const char *address)
+{
+    return (struct http_handover){.fd = systemd_take_socket(http_is_bound_to, address),
+                                  .store = c->store[0] == '\0' ? systemd_store_socket : NULL};
+}
+
 int serve_listen(struct http_server *server, const struct config *c, struct err *e)
 {
+    struct http_handover api = find_handover(c, c->listen);
+    struct http_handover queries = find_handover(c, c->clickhouse_listen);
     char path[4200];
+
+    systemd_drop_sockets();
     (void)snprintf(path, sizeof path, "%s/tallyman.sock", c->data);
     int r = http_listen_unix(server, path, e);
     if (r != 0) {
@@ -77,7 +89,7 @@ int serve_listen(struct http_server *server, const struct config *c, struct err 
     log_line(LOG_INFO, "serve", "listening on %s", path);
     if (c->listen[0] != '\0') {
         unsigned port = 0;
-        r = http_listen_tcp(server, c->listen, &port, e);
+        r = http_listen_site(server, c->listen, 0, api, &port, e);
         if (r == 0) {
             log_line(LOG_INFO, "serve", "listening on %s (port %u)", c->listen, port);
             origin_set(c->public_url, c->listen, port);
@@ -85,7 +97,7 @@ int serve_listen(struct http_server *server, const struct config *c, struct err 
     }
     if (r == 0 && c->clickhouse_listen[0] != '\0') {
         unsigned port = 0;
-        r = http_listen_site(server, c->clickhouse_listen, CLICKHOUSE_HTTP_SITE, &port, e);
+        r = http_listen_site(server, c->clickhouse_listen, CLICKHOUSE_HTTP_SITE, queries, &port, e);
         if (r == 0) {
             log_line(LOG_INFO, "serve", "ClickHouse clients can connect to %s (port %u)",
                      c->clickhouse_listen, port);

@@ -24,6 +24,7 @@
 #include "base/log.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "os/systemd.h"
 
 #define END_TRIES        500
 #define END_STEP_MS      10
@@ -115,6 +116,7 @@ int spawner_start(struct spawner *s, struct err *e)
     r = os_fork();
     if (r == 0) {
         (void)os_close(fds[0]);
+        systemd_close();
         take_name();
         serve(s, fds[1]);
     }

@@ -89,7 +89,7 @@ def test_the_unit_names_the_installed_files(prefix):
     unit = (prefix / "lib/systemd/system/tallyman.service").read_text()
     assert f'ExecStart="{prefix}/bin/tallyman" serve --config "{prefix}/etc/tallyman/tallyman.json"' in unit
     unit = (prefix / "lib/systemd/system/tallyman-backup.service").read_text()
-    assert f"EnvironmentFile={prefix}/etc/tallyman/backup.env" in unit and "@" not in unit
+    assert f"EnvironmentFile={prefix}/etc/tallyman/backup.env" in unit and not re.search("@[A-Z_]+@", unit)
 
 
 def test_the_installed_server_serves_the_installed_sdk(tmp_path, make_server):
