@@ -134,7 +134,15 @@ int setup_plan_caddy(struct setup_section *section, const struct setup_site *sit
     }
     /* Caddy streams both ways and replaces X-Forwarded-* by default. */
     buf_printf(&section->wanted,
+               "\t# Caddy can retry only a body that it has read: here, a POST under 1 MB.\n"
+               "\t@small {\n"
+               "\t\tmethod POST\n"
+               "\t\theader_regexp Content-Length ^[0-9]{1,6}$\n"
+               "\t}\n"
+               "\tvars @small body {http.request.body}\n"
                "\treverse_proxy %s {\n"
+               "\t\t# Retry a refused connection while Tallyman restarts.\n"
+               "\t\tlb_try_duration 60s\n"
                "\t\t# A client must not name its own address.\n"
                "\t\theader_up -Forwarded\n"
                "\t\ttransport http {\n"
@@ -164,8 +172,8 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
     buf_printf(
         &section->wanted,
         "server {\n"
-        "    listen %u ssl;\n"
-        "    listen [::]:%u ssl;\n"
+        "    listen %u ssl http2;\n"
+        "    listen [::]:%u ssl http2;\n"
         "    server_name %s;\n"
         "    ssl_certificate %s;\n"
         "    ssl_certificate_key %s;\n"
@@ -181,6 +189,7 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
         "        proxy_set_header X-Forwarded-For $remote_addr;\n"
         "        proxy_set_header Forwarded \"\";  # a client must not name its own address\n"
         "        client_max_body_size 0;         # Tallyman enforces its own limits\n"
+        "        client_body_buffer_size 4m;     # what HTTP/2 can upload per round trip\n"
         "        proxy_request_buffering off;    # an interrupted upload keeps its progress\n"
         "        proxy_buffering off;            # replay and follow stream their responses\n"
         "        proxy_read_timeout 1h;          # verifying a large file takes time\n"

@@ -7,6 +7,7 @@ import re
 import socket
 import ssl
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import BINARY, ROOT, Answer, batch, free_port, tallyman
@@ -173,7 +174,8 @@ def put(workdir, size, url, **env):
 
 def caddy(files, port):
     files.proxy.write_text("{\n\tadmin off\n\tlocal_certs\n\tskip_install_trust\n\tauto_https disable_redirects\n"
-                           "\tdefault_bind 127.0.0.1\n}\n")
+                           "\tdefault_bind 127.0.0.1\n"
+                           f"\tlog {{\n\t\tlevel debug\n\t\toutput file {files.folder}/caddy.log\n\t}}\n}}\n")
     files.setup(url=f"https://localhost:{port}")
     return (["caddy", "run", "--adapter", "caddyfile", "--config", files.proxy],
             files.folder / ".local/share/caddy/pki/authorities/local/root.crt")
@@ -255,6 +257,40 @@ def test_the_proxy_carries_every_api(deployment, files, workdir):
     assert session.status == 201 and "Secure" in session.headers["set-cookie"]
     problems = json.loads(server.cli("status", "--json", check=0).stdout)["problems"]
     assert {problem["code"] for problem in problems} <= {"no_destination"}  # this server has no engine
+
+
+def curl(public, path, *options):
+    """The HTTP version and the status of the response."""
+    return subprocess.check_output(["curl", "-sS4", "--noproxy", "*", "--cacert", public.authority, "-o", os.devnull,
+                                    "-w", "%{http_version} %{http_code}", public.url + path, *options],
+                                   text=True, timeout=90)
+
+
+@pytest.mark.integration
+def test_the_proxy_offers_http2(deployment):
+    assert curl(deployment[1], "/readyz") == "2 200"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("deployment", [caddy], indirect=True)
+@pytest.mark.parametrize("version", ["1.1", "2"])
+def test_caddy_retries_an_event_until_the_server_is_back(deployment, files, version):
+    server, public = deployment
+    token = json.loads(server.cli("project", "create", "shop", "--json", check=0).stdout)["capture_token"]
+    event = {"api_key": token, "event": "signup", "distinct_id": "u1", "properties": {"text": "{env.HOME}" * 6000}}
+    server.stop()
+    with ThreadPoolExecutor() as pool:
+        response = pool.submit(curl, public, "/capture", f"--http{version}", "--json", json.dumps(event))
+        wait_for(lambda: "connection refused" in (files.folder / "caddy.log").read_text())
+        server.start()
+        assert response.result() == f"{version} 200"
+    wait_for(lambda: b"\ntallyman_queue_events 1\n" in server.get("/metrics", unix=True).body)
+
+
+def test_the_compose_file_has_the_site_that_setup_writes():
+    site = block("caddyfile").replace("$", "$$").replace("tally.example", "${TALLYMAN_HOST}")
+    compose = (ROOT / "compose.yaml").read_text().replace("tallyman:8080", "127.0.0.1:8080")
+    assert " ".join(site.split()) in " ".join(compose.split())
 
 
 def test_a_local_client_can_still_upload(files, make_server, workdir):

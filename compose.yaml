@@ -1,0 +1,55 @@
+# Tallyman behind Caddy, which obtains the certificate. See docs/install.md.
+#     echo TALLYMAN_HOST=tally.example >.env
+#     docker compose up -d
+services:
+  tallyman:
+    build: .
+    init: true
+    restart: unless-stopped
+    stop_grace_period: 60s
+    environment:
+      TALLYMAN_PUBLIC_URL: https://${TALLYMAN_HOST:?set it to the public host name}
+      # The port is not published, so only Caddy and the host can reach it.
+      TALLYMAN_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
+    volumes:
+      - data:/var/lib/tallyman
+      - keys:/var/lib/tallyman-keys
+      - files:/var/spool/tallyman
+
+  # No depends_on: Caddy must keep running while Tallyman is replaced.
+  caddy:
+    image: caddy:2
+    restart: unless-stopped
+    ports:
+      - "80:80"
+      - "443:443"
+      - "443:443/udp"
+    volumes:
+      - certificates:/data
+    command: [sh, -c, 'printenv CADDYFILE >/etc/caddy/Caddyfile && exec caddy run --config /etc/caddy/Caddyfile']
+    environment:
+      CADDYFILE: |
+        https://${TALLYMAN_HOST} {
+          # Caddy can retry only a body that it has read: here, a POST under 1 MB.
+          @small {
+            method POST
+            header_regexp Content-Length ^[0-9]{1,6}$$
+          }
+          vars @small body {http.request.body}
+          reverse_proxy tallyman:8080 {
+            # Retry a refused connection while Tallyman restarts.
+            lb_try_duration 60s
+            # A client must not name its own address.
+            header_up -Forwarded
+            transport http {
+              # Shorter than Tallyman's idle_timeout_ms.
+              keepalive 60s
+            }
+          }
+        }
+
+volumes:
+  data:
+  keys:
+  files:
+  certificates:
