@@ -56,7 +56,7 @@ BLAKE3_MISSING := BLAKE3 was not found. Install librust-blake3-dev (scripts/setu
                   libblake3, or set BLAKE3_DIR to the folder of its C source
 ifeq ($(BLAKE3_LIBS),)
 BLAKE3_NAMES := blake3 blake3_dispatch blake3_portable
-ifeq ($(shell uname -m),x86_64)
+ifneq ($(filter x86_64-%,$(shell $(CC) -dumpmachine)),)
 BLAKE3_NAMES += blake3_sse2_x86-64_unix blake3_sse41_x86-64_unix blake3_avx2_x86-64_unix \
                 blake3_avx512_x86-64_unix
 else
