@@ -217,7 +217,7 @@ struct http_server {
 };
 
 /* ---- drain.c ---- */
-/* For a stopping server that hands over: ends the connection if it should delay the stop no more. */
+/* For a stopping server that hands over: ends the connection once its time is up. */
 void http_conn_drain(struct http_conn *c);
 
 /* ---- evict.c ---- */

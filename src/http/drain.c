@@ -1,6 +1,6 @@
 /* drain: ends the connections of a stopping server while new ones wait for its successor.
  *
- * Closing an idle connection loses a request that is on its way, and a proxy does not resend a POST.
+ * Closing an idle connection loses a request that is on its way, and no proxy resends a POST.
  * So idle connections stay while requests keep coming; each response closes one. Streams and
  * lingering connections get no longer than that, because their clients can resume. Only a request
  * that is still arriving, or being processed, has the whole of grace_ms. */

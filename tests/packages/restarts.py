@@ -36,7 +36,8 @@ class Visitors:
     def send(self, route):
         began, name, connection = time.monotonic(), os.urandom(8).hex(), self.connect(route)
         try:
-            connection.request("POST", "/capture", json.dumps({"api_key": self.token, "event": "e", "distinct_id": name}))
+            connection.request("POST", "/capture",
+                               json.dumps({"api_key": self.token, "event": "e", "distinct_id": name}))
             response = connection.getresponse()
             response.read()
         except (OSError, http.client.HTTPException) as error:
@@ -169,7 +170,8 @@ def main():
     check_confinement()
     check_clients()
     check_restarts(visitors)
-    stored = sh("tallyman wait --timeout 15m; tallyman query --project site --format csv 'SELECT distinct_id FROM events'")
+    sh("tallyman wait --timeout 15m")
+    stored = sh("tallyman query --project site --format csv 'SELECT distinct_id FROM events'")
     assert set(visitors.accepted) <= set(re.findall(r"\w{16}", stored))
     sh("systemctl stop tallyman; tallyman verify --chain")
     print(f"restarts: passed, and all {len(visitors.accepted)} accepted events are stored")

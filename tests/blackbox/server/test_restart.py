@@ -127,8 +127,8 @@ def test_slow_clients_do_not_hold_up_the_stop(service, workdir):
 
     sql = json.dumps({"sql": "SELECT sum(sipHash64(a, b, c)) FROM (SELECT arrayJoin(range(9999)) a) x, "
                              "(SELECT arrayJoin(range(9999)) b) y, (SELECT arrayJoin(range(9999)) c) z"})
-    query = send("POST /api/v1/projects/shop/query",
-                 f"Authorization: Bearer {key}\r\nContent-Type: application/json\r\nContent-Length: {len(sql)}\r\n", sql)
+    query = send("POST /api/v1/projects/shop/query", f"Authorization: Bearer {key}\r\n"
+                 f"Content-Type: application/json\r\nContent-Length: {len(sql)}\r\n", sql)
     created = server.request("POST", "/files", headers={
         "Tus-Resumable": "1.0.0", "Upload-Length": "1000", "Upload-Metadata": usual(project="shop")})
     assert created.status == 201, created.body
