@@ -1,7 +1,7 @@
-"""Runs the installed production page in a virtual machine; run-systemd starts it.
+"""Runs the installed production page in a disposable root; run-production starts it.
 
-It departs from the page in three ways: Caddy is its own certificate authority, the S3 endpoint is a local MinIO,
-and queries get more time. The directory `elsewhere` stands for the other machines.
+It departs from the page in two ways: Caddy is its own certificate authority, and the S3 endpoint is a local MinIO.
+The directory `elsewhere` stands for the other machines.
 """
 import contextlib
 import functools
@@ -19,7 +19,7 @@ import time
 
 from real_minio import Minio
 
-PAGE = pathlib.Path("/usr/share/doc/tallyman/docs/operations/production.md")
+PAGE = pathlib.Path("/usr/share/doc/tallyman/docs/operations/production.md").read_text()
 ELSEWHERE = pathlib.Path("elsewhere").resolve()
 CADDY_DATA = pathlib.Path("/var/lib/caddy/.local/share/caddy")
 AUTHORITY = CADDY_DATA / "pki/authorities/local"
@@ -28,22 +28,22 @@ HISTORY = f"--url {URL} --token-file history.key"
 
 
 def blocks(heading, kind="sh no-run"):
-    section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return re.findall(f"^```{kind}\n(.*?)^```$", section, re.M | re.S)
 
 
 def sh(script):
     return subprocess.run(["bash", "-euxo", "pipefail", "-c", script], stdout=subprocess.PIPE, text=True, check=True,
-                          timeout=1200).stdout
+                          timeout=300).stdout
 
 
-def eventually(check, what, pause=3):
-    deadline = time.monotonic() + 900
+def eventually(check, what):
+    deadline = time.monotonic() + 180
     while time.monotonic() < deadline:
         with contextlib.suppress(subprocess.CalledProcessError):
             if check():
                 return
-        time.sleep(pause)
+        time.sleep(1)
     raise AssertionError(f"timed out waiting for {what}")
 
 
@@ -60,13 +60,6 @@ def use_local_authority():
     caddyfile = pathlib.Path("/etc/caddy/Caddyfile")
     caddyfile.write_text("{\n\tadmin off\n\tlocal_certs\n\tskip_install_trust\n}\n" + caddyfile.read_text())
     os.environ["CURL_CA_BUNDLE"] = str(AUTHORITY / "root.crt")
-
-
-def allow_slow_queries():
-    """The processor is emulated."""
-    folder = pathlib.Path("/etc/systemd/system/tallyman.service.d")
-    folder.mkdir()
-    (folder / "slow.conf").write_text("[Service]\nEnvironment=TALLYMAN_QUERY_TIME_MS=100s\n")
 
 
 def wait_until_public():
@@ -90,7 +83,7 @@ def visit(token, event):
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=site)
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as pages:
         threading.Thread(target=pages.serve_forever, daemon=True).start()
-        with running("chromium-headless-shell", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
+        with running("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
                      "--disable-background-networking", "--disable-component-update", "--remote-debugging-port=0",
                      f"--user-data-dir=/tmp/profile-{event}", f"--ignore-certificate-errors-spki-list={pin}",
                      f"http://127.0.0.1:{pages.server_port}/"):
@@ -104,7 +97,7 @@ def append(name):
 
 
 def backups():
-    return len(re.findall(r"^backup \d+ in s3:", sh("journalctl -o cat -u tallyman-backup"), re.M))
+    return len(re.findall(r"^backup \d+ in s3:", pathlib.Path("/var/log/tallyman-backup.log").read_text(), re.M))
 
 
 def problems():
@@ -140,7 +133,6 @@ def serve(minio):
     output = sh(project)
     assert f"{URL}/console/" in output
     token = re.search(r"tmc_\w+", output)[0]
-    sh("tallyman wait --timeout 15m")
     visit(token, "first")
     for name in ("reel-1.mov", "reel-2.mov"):
         pathlib.Path(name).write_bytes(os.urandom(40 << 20))
@@ -171,6 +163,7 @@ def serve(minio):
 
 def restore(_minio):
     token, receipts, promised = json.loads(pathlib.Path("promised.json").read_text())
+    eventually(lambda: sh("tallyman project list --json"), "the new, empty server")
     steps, resume = blocks("Restore on a new machine")
     sh(steps)
     wait_until_public()
@@ -191,15 +184,18 @@ def restore(_minio):
 
 def main():
     assert os.environ.get("DISPOSABLE_ROOT"), "this changes the system; use tests/packages/run"
-    allow_slow_queries()
-    sh("dpkg --install ./*.deb")
     ELSEWHERE.mkdir(exist_ok=True)
     os.chdir(ELSEWHERE)
     minio = Minio(ELSEWHERE / "minio", 9000)
     minio.region, minio.secret_key = "eu-west-1", "the-same-in-both-roots"
     use_local_authority()
-    with minio:
-        {"serve": serve, "restore": restore}[sys.argv[1]](minio)
+    try:
+        with minio:
+            sh("systemctl start tallyman")  # as the package does under systemd
+            {"serve": serve, "restore": restore}[sys.argv[1]](minio)
+    finally:
+        sys.stdout.flush()
+        subprocess.run("tail -n 12 /var/log/tallyman*.log", shell=True, check=False)
     print(f"{sys.argv[1]}: passed")
 
 

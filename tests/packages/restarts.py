@@ -7,16 +7,32 @@ import pathlib
 import queue
 import re
 import socket
-import ssl
+import subprocess
 import threading
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 
-from production import AUTHORITY, URL, allow_slow_queries, eventually, running, sh, use_local_authority
-from production import wait_until_public
+from real_minio import Minio
 
 SETTINGS = pathlib.Path("/etc/tallyman/tallyman.json")
 RATE = 20
+SETUP = "tallyman setup --public-url https://tally.example"
+PATIENCE = 1200  # seconds; the processor is emulated
+
+
+def sh(script):
+    return subprocess.check_output(["bash", "-euxo", "pipefail", "-c", script], text=True, timeout=PATIENCE)
+
+
+def eventually(check, what, pause=5):
+    deadline = time.monotonic() + PATIENCE / 2
+    while time.monotonic() < deadline:
+        with contextlib.suppress(subprocess.CalledProcessError):
+            if check():
+                return
+        time.sleep(pause)
+    raise AssertionError(f"timed out waiting for {what}")
 
 
 class Visitors:
@@ -24,14 +40,14 @@ class Visitors:
 
     def __init__(self):
         self.token = json.loads(sh("tallyman project create site --json"))["capture_token"]
-        self.accepted, self.idle, self.tls = [], queue.LifoQueue(), None
+        self.accepted, self.idle = [], queue.LifoQueue()
 
     def connect(self, route):
         if route == "direct":
             return http.client.HTTPConnection("127.0.0.1", 8080, timeout=600)
         with contextlib.suppress(queue.Empty):
             return self.idle.get_nowait()
-        return http.client.HTTPSConnection("tally.example", timeout=600, context=self.tls)
+        return http.client.HTTPConnection("127.0.0.1", timeout=600)
 
     def send(self, route):
         began, name, connection = time.monotonic(), os.urandom(8).hex(), self.connect(route)
@@ -59,7 +75,7 @@ class Visitors:
     @contextlib.contextmanager
     def load(self):
         """Yields a list that afterwards holds the start, end and outcome of each failed request."""
-        self.tls, self.idle = ssl.create_default_context(cafile=AUTHORITY / "root.crt"), queue.LifoQueue()
+        self.idle = queue.LifoQueue()
         done, requests, failures, began = threading.Event(), [], [], time.monotonic()
 
         def generate():
@@ -93,10 +109,11 @@ def upgrade():
     eventually(lambda: sh("tallyman project list --json"), "the released server")
     visitors = Visitors()
     assert visitors.send("direct")[2] == 200
-    use_local_authority()
-    sh(f"tallyman setup --public-url {URL}; dpkg --install ./tallyman_*.deb; tallyman project list | grep site")
+    sh(f"{SETUP}; dpkg --install ./tallyman_*.deb; tallyman project list | grep site")
     assert (show("Type"), show("NFileDescriptorStore")) == ("notify", "1")
-    sh(f"tallyman setup --public-url {URL}; grep lb_try_duration /etc/caddy/Caddyfile")
+    sh(f"{SETUP}; grep lb_try_duration /etc/caddy/Caddyfile")
+    # Without TLS, whose handshakes would overload the emulator.
+    sh("sed -i s,https://tally.example,http://127.0.0.1, /etc/caddy/Caddyfile; systemctl start caddy")
     return visitors
 
 
@@ -129,6 +146,8 @@ def check_restarts(visitors):
         assert show("MainPID") != pid
     assert failures == []
 
+
+def check_crash(visitors):
     pid = int(show("MainPID"))
     with visitors.load() as failures:
         killed = time.monotonic()
@@ -153,28 +172,58 @@ def check_confinement():
 
 
 def check_clients():
-    with running("sh", "-c", "TALLYMAN_TOKEN=$(cat /var/lib/tallyman-keys/token) "
-                 "exec python3 /usr/share/doc/tallyman/examples/sqlite-view.py /tmp/view"):
-        eventually(lambda: sh("grep -l hello /tmp/view*"), "the view")
+    env = {"TALLYMAN_TOKEN": pathlib.Path("/var/lib/tallyman-keys/token").read_text().strip()}
+    with subprocess.Popen(["python3", "/usr/share/doc/tallyman/examples/sqlite-view.py", "/tmp/view"], env=env) as view:
+        eventually(lambda: view.poll() is not None or sh("grep -l hello /tmp/view*"), "the view")
+        assert view.poll() is None
+        view.terminate()
     sh("""node --input-type=module -e 'import { Client } from "/usr/share/nodejs/tallyman/dist/index.js"'""")
+
+
+def check_backup_unit():
+    minio = Minio(pathlib.Path("/tmp/minio"), 9000)
+    with contextlib.ExitStack() as stack:
+        stack.push(minio.start(PATIENCE))
+        minio.bucket("backups")
+        pathlib.Path("/etc/tallyman/credentials").write_text(f"{minio.access_key}\n{minio.secret_key}\n")
+        pathlib.Path("/etc/tallyman/backup.env").write_text(
+            f'BACKUP_URL=s3://backups/vm\nBACKUP_OPTIONS="--endpoint {minio.url} --region {minio.region} '
+            '--credentials-file /etc/tallyman/credentials"\n')
+        sh("systemctl start tallyman-backup")
+        eventually(lambda: sh("journalctl -o cat -u tallyman-backup | grep '^backup .* in s3:'"), "a backup", pause=15)
+        sh("systemctl restart tallyman; systemctl stop tallyman-backup")
+
+
+def check_jobs(visitors):
+    sh("dpkg --install ./tallyman-engine_*.deb; systemctl restart tallyman; ./check-jobs http://127.0.0.1:8080")
+    stored = sh("tallyman query --project site --format csv 'SELECT distinct_id FROM events'")
+    assert set(visitors.accepted) <= set(re.findall(r"\w{16}", stored))
+    print(f"all {len(visitors.accepted)} accepted events are stored")
+
+
+def passes(check, *arguments):
+    """A boot is slow, so the other checks run after a failure too."""
+    try:
+        check(*arguments)
+    except Exception:
+        traceback.print_exc()
+        return False
+    print(f"{check.__name__}: passed")
+    return True
 
 
 def main():
     assert os.environ.get("DISPOSABLE_ROOT"), "this changes the system; use tests/packages/run"
-    allow_slow_queries()
+    overrides = pathlib.Path("/etc/systemd/system/tallyman.service.d")
+    overrides.mkdir()
+    (overrides / "slow.conf").write_text("[Service]\nEnvironment=TALLYMAN_QUERY_TIME_MS=100s\n")
     visitors = upgrade()
-    check_changed_settings()
-    sh("dpkg --install ./tallyman-engine_*.deb; systemctl restart tallyman caddy")
-    wait_until_public()
-    sh("./check-jobs http://127.0.0.1:8080")
-    check_confinement()
-    check_clients()
-    check_restarts(visitors)
-    sh("tallyman wait --timeout 15m")
-    stored = sh("tallyman query --project site --format csv 'SELECT distinct_id FROM events'")
-    assert set(visitors.accepted) <= set(re.findall(r"\w{16}", stored))
+    # The engine is installed after the restarts, because each start of it takes a minute.
+    results = [passes(check_restarts, visitors), passes(check_crash, visitors), passes(check_changed_settings),
+               passes(check_jobs, visitors), passes(check_backup_unit), passes(check_confinement),
+               passes(check_clients)]
     sh("systemctl stop tallyman; tallyman verify --chain")
-    print(f"restarts: passed, and all {len(visitors.accepted)} accepted events are stored")
+    assert all(results)
 
 
 if __name__ == "__main__":

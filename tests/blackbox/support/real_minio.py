@@ -53,7 +53,7 @@ class Minio:
     def ready(self):
         return self.request("GET", "/")[0] == 200
 
-    def start(self):
+    def start(self, seconds=60):
         self.path.mkdir(exist_ok=True)
         environment = {"HOME": str(self.path), "MINIO_UPDATE": "off", "MINIO_BROWSER": "off",
                        "MINIO_ROOT_USER": self.access_key, "MINIO_ROOT_PASSWORD": self.secret_key,
@@ -62,7 +62,7 @@ class Minio:
         command = self.command()
         with open(self.path / "log", "ab") as log:
             self.process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and self.process.poll() is None:
             with contextlib.suppress(OSError):
                 if self.ready():
