@@ -1,11 +1,10 @@
 """Upgrades and restarts the packaged service under systemd while events arrive; run-systemd starts it."""
 import contextlib
-import http.client
 import json
 import os
 import pathlib
-import queue
 import re
+import select
 import socket
 import subprocess
 import threading
@@ -17,6 +16,8 @@ from real_minio import Minio
 
 SETTINGS = pathlib.Path("/etc/tallyman/tallyman.json")
 RATE = 20
+WAITING_MAX = 200
+DIRECT, CADDY = 8080, 80
 SETUP = "tallyman setup --public-url https://tally.example"
 PATIENCE = 1200  # seconds; the processor is emulated
 
@@ -36,63 +37,71 @@ def eventually(check, what, pause=5):
 
 
 class Visitors:
-    """Send each event once. Direct requests have a new connection each; those through Caddy reuse theirs."""
+    """Send each event once, on a new connection. Plain sockets in one thread leave the emulator time for the server."""
 
     def __init__(self):
         self.token = json.loads(sh("tallyman project create site --json"))["capture_token"]
-        self.accepted, self.idle = [], queue.LifoQueue()
+        self.accepted, self.failures, self.waiting, self.poll = [], [], {}, select.epoll()
+        self.served = {DIRECT: 0, CADDY: 0}  # when the latest accepted request began
 
-    def connect(self, route):
-        if route == "direct":
-            return http.client.HTTPConnection("127.0.0.1", 8080, timeout=600)
-        with contextlib.suppress(queue.Empty):
-            return self.idle.get_nowait()
-        return http.client.HTTPConnection("127.0.0.1", timeout=600)
-
-    def send(self, route):
-        began, name, connection = time.monotonic(), os.urandom(8).hex(), self.connect(route)
+    def send(self, port):
+        began, name = time.monotonic(), os.urandom(8).hex()
+        body = f'{{"api_key":"{self.token}","event":"e","distinct_id":"{name}"}}'
+        client = socket.socket()
         try:
-            connection.request("POST", "/capture",
-                               json.dumps({"api_key": self.token, "event": "e", "distinct_id": name}))
-            response = connection.getresponse()
-            response.read()
-        except (OSError, http.client.HTTPException) as error:
-            return began, time.monotonic(), error
-        if route == "direct":
-            connection.close()
-        else:
-            self.idle.put(connection)
-        if response.status == 200:
-            self.accepted.append(name)
-        return began, time.monotonic(), response.status
+            client.connect(("127.0.0.1", port))
+            client.sendall(f"POST /capture HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {len(body)}\r\n\r\n"
+                           f"{body}".encode())
+        except OSError as error:
+            self.failures.append((began, time.monotonic(), error))
+            return
+        self.waiting[client.fileno()] = client, port, began, name
+        self.poll.register(client, select.EPOLLIN)
+
+    def receive(self, seconds):
+        for fd, _ in self.poll.poll(seconds):
+            client, port, began, name = self.waiting.pop(fd)
+            self.poll.unregister(fd)
+            outcome = "reset"
+            with client, contextlib.suppress(ConnectionResetError):
+                outcome = client.recv(4096)[:12]
+            if outcome == b"HTTP/1.1 200":
+                self.accepted.append(name)
+                self.served[port] = max(self.served[port], began)
+            else:
+                self.failures.append((began, time.monotonic(), outcome))
+
+    def generate(self, done):
+        """A machine that cannot keep up gets fewer requests, as the printed rate shows."""
+        began = due = time.monotonic()
+        count = 0
+        while self.waiting or not done.is_set():
+            while due <= time.monotonic():
+                due += 1 / RATE
+                if len(self.waiting) < WAITING_MAX and not done.is_set():
+                    self.send((DIRECT, CADDY)[count % 2])
+                    count += 1
+            self.receive(max(0, due - time.monotonic()))
+        print(f"{count} requests, {count / (due - began):.1f}/s, {len(self.failures)} failed", self.failures[:20])
 
     def wait_for_responses(self):
-        """Until a request that is sent now has been served, and a second's worth of others."""
-        assert self.send("direct")[2] == self.send("proxy")[2] == 200
-        count = len(self.accepted)
-        eventually(lambda: len(self.accepted) >= count + RATE, "more responses", pause=0.5)
+        now = time.monotonic()
+        eventually(lambda: min(self.served.values()) > now, "responses to new requests", pause=1)
+        print(f"{len(self.accepted)} accepted, {len(self.failures)} failed")
 
     @contextlib.contextmanager
     def load(self):
         """Yields a list that afterwards holds the start, end and outcome of each failed request."""
-        self.idle = queue.LifoQueue()
-        done, requests, failures, began = threading.Event(), [], [], time.monotonic()
-
-        def generate():
-            while not done.wait(began + len(requests) / RATE - time.monotonic()):
-                requests.append(pool.submit(self.send, ("direct", "proxy")[len(requests) % 2]))
-
-        with ThreadPoolExecutor(400) as pool:
-            generator = pool.submit(generate)
+        done, self.failures = threading.Event(), []
+        with ThreadPoolExecutor() as pool:
+            generator = pool.submit(self.generate, done)
             try:
                 self.wait_for_responses()
-                yield failures
+                yield self.failures
                 self.wait_for_responses()
             finally:
                 done.set()
                 generator.result()
-        failures += [request.result() for request in requests if request.result()[2] != 200]
-        print(f"{len(requests)} requests in {time.monotonic() - began:.0f} s, {len(failures)} failed: {failures[:20]}")
 
 
 def show(name):
@@ -108,7 +117,9 @@ def upgrade():
     sh("dpkg --install old/*.deb; tallyman --version | grep -F 0.4.0")
     eventually(lambda: sh("tallyman project list --json"), "the released server")
     visitors = Visitors()
-    assert visitors.send("direct")[2] == 200
+    visitors.send(DIRECT)
+    visitors.receive(PATIENCE)
+    assert visitors.accepted
     sh(f"{SETUP}; dpkg --install ./tallyman_*.deb; tallyman project list | grep site")
     assert (show("Type"), show("NFileDescriptorStore")) == ("notify", "1")
     sh(f"{SETUP}; grep lb_try_duration /etc/caddy/Caddyfile")
