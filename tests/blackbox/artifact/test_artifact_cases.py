@@ -496,7 +496,7 @@ def test_T20_the_shipped_configuration(door, nginx):
 def test_T20_a_proxy_that_holds_requests_back_is_noticed(door, nginx):
     """Proves: where nginx buffers, a number and a line in the log tell the operator; they do not without a proxy's traces."""
     name = "tallyman_artifact_proxy_bursts_total"
-    location = shipped_configuration().replace("proxy_request_buffering off;", "client_body_buffer_size 1m;")
+    location = shipped_configuration().replace("proxy_request_buffering off;", "")
     file = door.finish(door.make(os.urandom(9) + bytes(17 * MIB)))
     with nginx(location) as proxy:
         for _ in range(20):  # a busy machine may let nginx wait in the middle
