@@ -12,7 +12,7 @@
     X(deliver, "Deliver accepted files to their destinations")                \
     X(relay, "Make the HTTP requests of pipelines (started by serve)")        \
     X(pipeline, "Manage pipelines; `pipeline keygen FILE` creates their key") \
-    X(import, "Import events from PostHog, Segment or Tallyman exports")      \
+    X(import, "Import events from CSV files or other services' exports")      \
     X(clickhouse, "Set up or move to an external ClickHouse")                 \
     X(append, "Append events from a file and print the receipts")             \
     X(replay, "Print stored events in journal order")                         \
