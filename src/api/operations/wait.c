@@ -65,7 +65,7 @@ struct wait {
     const char *project; /* "" for all */
     uint64_t began_ns, deadline_ns, retry_ns;
     struct sink_status sink;
-    bool marked, ready, drained, done, expired, lost;
+    bool marked, ready, drained, done, expired, blocked, lost;
     int64_t marks[BACKLOGS], counts[BACKLOGS];
     uint64_t begun[JOB_COUNT];       /* steps, when the backlogs were drained */
     char engine[WORKER_ERROR_BYTES]; /* why it is not ready */
@@ -174,6 +174,17 @@ static int pause_ms(const struct wait *w)
     return (int)MIN(MAX(waited_ms / 30, POLL_MS_MIN), POLL_MS_MAX);
 }
 
+/* An erasure cannot finish until the operator has dealt with lost parts. */
+static bool is_blocked(const struct wait *w)
+{
+    size_t i = 0;
+
+    while (i < BACKLOGS && w->counts[i] == 0) {
+        i++;
+    }
+    return i < BACKLOGS && backlogs[i].job == JOB_ERASURES && guard_has_lost_events();
+}
+
 static void poll_slice(void *ctx, struct http_body *body)
 {
     struct call *call = ctx;
@@ -193,7 +204,8 @@ static void poll_slice(void *ctx, struct http_body *body)
         r = check(call, store_reader_db(reader), &w->failure);
         (void)os_poll(NULL, 0, w->done ? 0 : pause_ms(w));
     }
-    if (r == 0 && !w->done && os_clock_mono_ns() >= w->deadline_ns) {
+    w->blocked = is_blocked(w);
+    if (r == 0 && !w->done && (w->blocked || os_clock_mono_ns() >= w->deadline_ns)) {
         w->expired = true;
         r = check(call, store_reader_db(reader), &w->failure);
     }
@@ -265,7 +277,7 @@ static int describe_failure(struct call *call, struct err *e)
     bool named[JOB_COUNT + 1] = {0};
     char own[WORKER_ERROR_BYTES];
 
-    if (w->done) {
+    if (w->done || w->blocked) {
         (void)snprintf(w->message, sizeof w->message, "cannot wait for");
     } else {
         (void)snprintf(w->message, sizeof w->message, "timed out after %lld s, waiting for",
