@@ -69,22 +69,6 @@ void refusals_forget(struct store *s, enum refusal_kind kind, int64_t project)
     }
 }
 
-static void find_hint(void *hint, const struct problem *p)
-{
-    if (p->kind == &kinds[REFUSAL_COOKIELESS].problem) {
-        *(const char **)hint = "all cookieless visitors count as one, because the project's "
-                               "cookieless mode is off; run `tallyman project set ID --cookieless`";
-    }
-}
-
-const char *refusals_report_hint(const char *name)
-{
-    const char *hint = NULL;
-
-    problem_each(name, find_hint, &hint);
-    return hint;
-}
-
 void refusals_forget_project(const char *name)
 {
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {

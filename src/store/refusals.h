@@ -22,7 +22,5 @@ int refusals_report(struct store *s, enum refusal_kind kind, int64_t project,
 /* Call it when the operator has applied the remedy. */
 void refusals_forget(struct store *s, enum refusal_kind kind, int64_t project);
 void refusals_forget_project(const char *name);
-/* A warning for the project's reports while REFUSAL_COOKIELESS is listed, or NULL. */
-const char *refusals_report_hint(const char *name);
 
 #endif

@@ -20,7 +20,7 @@ static void put_literal(struct buf *regex, struct slice segment, bool encoded)
     }
 }
 
-/* A final slash or a fragment does not make another page. `pattern` ends in a NUL. */
+/* An extra slash or a fragment does not make another page. `pattern` ends in a NUL. */
 static void put_regex(struct buf *regex, const char *pattern)
 {
     buf_put_cstr(regex, "(?s)^");
@@ -34,9 +34,9 @@ static void put_regex(struct buf *regex, const char *pattern)
         if (pattern[1] == '*') {
             buf_put_cstr(regex, "(?:/.*)?");
         } else if (pattern[1] == ':') {
-            buf_put_cstr(regex, "/[^/#]+");
+            buf_put_cstr(regex, "/+[^/#]+");
         } else {
-            buf_put_cstr(regex, "(?:");
+            buf_put_cstr(regex, "/*(?:");
             put_literal(regex, segment, false);
             buf_put_char(regex, '|');
             put_literal(regex, segment, true);
@@ -44,7 +44,7 @@ static void put_regex(struct buf *regex, const char *pattern)
         }
         pattern += segment.len;
     }
-    buf_put_cstr(regex, "/?(?:#.*)?$");
+    buf_put_cstr(regex, "/*(?:#.*)?$");
 }
 
 static void put_replacement(struct buf *sql, struct slice pattern)

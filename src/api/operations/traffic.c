@@ -2,7 +2,6 @@
 #include "api/operations/analysis.h"
 
 #include "events/schema/derived.h"
-#include "store/refusals.h"
 
 SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
 
@@ -202,21 +201,28 @@ static bool is_filtered(const struct call *call, const char *name)
     return call_input(call, name)->given && !slice_eq(call_input(call, name)->text, SLICE("{}"));
 }
 
-static void put_hint(struct call *call, struct slice current)
+static bool is_zero(struct slice row, const char *column)
 {
-    struct slice events;
-    bool empty =
-        json_member(current, SLICE("event_count"), &events) && slice_eq(events, SLICE("0"));
-    const char *hint = "nothing matches the filters in this period; values must be exactly as the "
-                       "report without them lists them";
+    struct slice value;
 
-    if (((const struct analysis *)call->state)->report.share > 1) {
-        hint = "nobody in the sample of persons matches the filters; exact counts everyone";
+    return json_member(row, slice_cstr(column), &value) && slice_eq(value, SLICE("0"));
+}
+
+static const char *hint_for(const struct call *call, struct slice current)
+{
+    if (!is_zero(current, "has_shared_id")) {
+        return "all cookieless visitors count as one for the time in which the project's "
+               "cookieless mode was off; to turn it on, run `tallyman project set ID --cookieless`";
     }
-    jw_cstr(call->out, "hint",
-            empty && (is_filtered(call, "filters") || is_filtered(call, "person_filters"))
-                ? hint
-                : refusals_report_hint(call_input(call, "id")->text.ptr));
+    if (!is_zero(current, "event_count") ||
+        !(is_filtered(call, "filters") || is_filtered(call, "person_filters"))) {
+        return NULL;
+    }
+    if (((const struct analysis *)call->state)->report.share > 1) {
+        return "nobody in the sample of persons matches the filters; exact counts everyone";
+    }
+    return "nothing matches the filters in this period; values must be exactly as the report "
+           "without them lists them";
 }
 
 /* A row's `list` is the name of its field in the output. A period's first row has its totals. */
@@ -246,7 +252,7 @@ static int send_traffic(struct call *call, struct err *e)
         }
     }
     (void)analysis_put_columns(call->out, field, current, COLUMNS("live_visitors"));
-    put_hint(call, current);
+    jw_cstr(call->out, "hint", hint_for(call, current));
     analysis_put_statement(call);
     return 0;
 }

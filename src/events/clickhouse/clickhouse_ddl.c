@@ -24,8 +24,8 @@ SQL_FILE(clickhouse_ddl_sql, "src/events/clickhouse/clickhouse_ddl.sql");
 // clang-format on
 
 /* When clickhouse_create_missing creates an object. The table check creates the events table, which
- * must not replace a lost one unnoticed, and the job of the sessions creates their table. An OPTIONAL
- * one is created with the columns, but only saves time. */
+ * must not replace a lost one unnoticed, and the job of the sessions creates their table.
+ * An OPTIONAL one is created with the columns, but only saves time. */
 enum occasion { ALWAYS, WITH_COLUMNS, OPTIONAL, NEVER };
 
 static const struct object {

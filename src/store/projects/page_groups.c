@@ -33,7 +33,7 @@ static const char *find_mistake(struct slice pattern)
 
             bad_name = length == 0 || length != strcspn(at + 1, "/?");
         }
-        if (bad_name || strchr("{}[]", c) != NULL) {
+        if (bad_name || strchr("{}[]<>", c) != NULL) {
             return "must write a variable as a whole segment :name, as in /orders/:id";
         }
     }

@@ -11,7 +11,7 @@ REFUSED = {
     "/docs/*": ["/docs*", "/*/a", "/docs/**", "/docs/*.html", "/docs/*/"],
     "without ?": ["/a?b=1", "/a/:id?"],
     "control characters": ["/a\n", "/a\0b", "/\x7f", "/\x9b"],
-    ":name, as in /orders/:id": ["/a/{id}", "/a/[id]", "/a/:", "/a/:/b", "/a/:id.json"],
+    ":name, as in /orders/:id": ["/a/{id}", "/a/[id]", "/a/<id>", "/a/:", "/a/:/b", "/a/:id.json"],
     "backslash": ["/a\\b"],
     "200 bytes": ["/" + "é" * 100],
     "pattern 2 of page_groups repeats": ["/first"],

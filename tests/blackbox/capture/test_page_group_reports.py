@@ -10,7 +10,7 @@ DAY = {"from": "2025-03-03", "to": "2025-03-03", "limit": 50}
 ODD = "/it's a.(b)$1/:id"
 GROUPS = ["/orders/new", "/orders/:id", "/docs/*", "/#/cart/:id", "/café/:id", "/app/:id/#/tab", ODD, "/:any/:two"]
 PAGES = {"/": "/", "/orders": "/orders", "/orders/new": "/orders/new", "/orders/1/items": "/orders/1/items",
-         **dict.fromkeys(["/orders/SECRET1", "/orders/SECRET2/", "/orders/SECRET#/a"], "/orders/:id"),
+         **dict.fromkeys(["/orders/SECRET1", "//orders//SECRET2/", "/orders/SECRET#/a"], "/orders/:id"),
          **dict.fromkeys(["/docs", "/docs/SECRET/a\nb"], "/docs/*"), "/docsx": "/docsx",
          **dict.fromkeys(["/caf%C3%A9/SECRET", "/café/SECRET"], "/café/:id"), "/#/cart/SECRET": "/#/cart/:id",
          "/app/SECRET/#/tab": "/app/:id/#/tab", "/it's%20a.(b)$1/SECRET": ODD, "/it's axb/SECRET": "/:any/:two"}

@@ -17,7 +17,7 @@ NO_PROFILE = {"$process_person_profile": False}
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
     with serving(engine, "--query-table", "on", "--query-time-ms", "60s", env=env) as server:
-        server.sites = [Client(server) for _ in range(4)]
+        server.sites = [Client(server) for _ in range(5)]
         server.allow_queries()
         yield server
 
@@ -96,8 +96,8 @@ def test_a_conversion_keeps_its_source(server):
 
 def test_a_funnel_credits_the_attempt_that_it_counts(server):
     google, email = {"$referring_domain": "www.google.com"}, {"utm_medium": "email"}
-    report = reports_of(server, view("ann", at(2), google), view("ann", at(25), email), event("signup", "ann", at(25, 2)),
-                        view("bob", at(2), google), view("bob", at(25), email))
+    report = reports_of(server, view("ann", at(2), google), view("ann", at(25), email),
+                        event("signup", "ann", at(25, 2)), view("bob", at(2), google), view("bob", at(25), email))
     steps = report("funnel", steps=["$pageview", "signup"], window_seconds=3600, breakdown="$session_channel")["steps"]
     assert [(step["value"], step["persons"], step["median_seconds"]) for step in steps] == [
         ("email", 1, None), ("email", 1, 120), ("search", 1, None), ("search", 0, None)]
@@ -105,12 +105,21 @@ def test_a_funnel_credits_the_attempt_that_it_counts(server):
 
 def test_a_site_is_not_its_own_referrer_and_a_headless_browser_no_visitor(server):
     own = {"www.shop.com": "app.shop.com", "blog.shop.co.uk": "shop.co.uk", "localhost:3000": "localhost:8080"}
-    others = {"news.co.uk": "shop.co.uk", "a.github.io": "b.github.io", "10.0.0.1": "127.0.0.1", "myshop.com": "shop.com"}
+    others = {"news.co.uk": "shop.co.uk", "a.github.io": "b.github.io", "10.0.0.1": "127.0.0.1",
+              "myshop.com": "shop.com"}
     robot = view("robot", at(2)) | {"context": {"userAgent": "Mozilla/5.0 (X11) HeadlessChrome/131.0 Safari/537.36"}}
     traffic = reports_of(server, robot, *(view(referrer, at(2), {"$referring_domain": referrer, "$host": host})
                                           for referrer, host in (own | others).items()))("traffic")
     assert column(traffic["referrers"], "visitors") == {"$direct": 3} | dict.fromkeys(others, 1)
     assert traffic["current"]["visitors"] == 7
+
+
+def test_the_traffic_report_warns_for_each_period_with_merged_cookieless_visitors(server):
+    name = server.sites[-1].name
+    report = reports_of(server, view("$posthog_cookieless", at(2)), view("ann", at(3)))
+    server.cli("project", "set", name, "--cookieless", check=0)
+    assert "--cookieless" in report("traffic")["hint"]
+    assert report("traffic", **{"from": "2025-05-03"})["hint"] is None
 
 
 def test_a_reader_without_the_right_to_the_view_of_event_parts_still_gets_reports():

@@ -122,7 +122,8 @@ class Marked:
 
 
 @pytest.mark.parametrize("engine, table", [("embedded", "on"), *(
-    pytest.param(*case, marks=pytest.mark.slow) for case in (("embedded", "off"), ("external", "on"), ("shards", "on")))])
+    pytest.param(*case, marks=pytest.mark.slow)
+    for case in (("embedded", "off"), ("external", "on"), ("shards", "on")))])
 def test_a_viewer_sees_only_the_allowed_fields(engine, table):
     def ask(kind, **request):
         def admitted():  # viewers have a rate limit
