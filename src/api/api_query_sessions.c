@@ -140,7 +140,7 @@ static void run_report_once(struct manage_query *q, struct session_source *sourc
     struct buf sql = {0};
 
     if (source->sql.len != 0 && q->report->on_parts.len != 0 &&
-        (source->stored != 0 || q->report->on_events.len == 0 || q->report->joins_parts)) {
+        (source->stored != 0 || q->report->on_events.len == 0 || q->report->uses_view)) {
         bool done;
 
         do {
@@ -197,6 +197,7 @@ static void run_report(struct manage_query *q)
         .since_s = report->since_s,
         .until_s = report->until_s,
         .matches = report->exact || matches.len == 0 ? NULL : &matches,
+        .checks_views = report->variants[0].len != 0,
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
     report->is_small = source.stored < SAMPLE_EVENTS_MIN;
@@ -222,7 +223,8 @@ static void run_report(struct manage_query *q)
 
 static bool run_on_sessions(struct manage_query *q)
 {
-    const struct session_period all = {q->project, SESSION_TIME_MIN, SESSION_TIME_MAX, NULL, 0};
+    const struct session_period all = {q->project, SESSION_TIME_MIN, SESSION_TIME_MAX, NULL, 0,
+                                       false};
     struct session_source source = {0};
     struct buf rest = {0}, condition = {0}, columns = {0}, starts = {0}, sql = {0};
     bool done = false;

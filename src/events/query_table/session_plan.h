@@ -19,8 +19,7 @@ struct session_plan {
     /* Triples, as in the statement `stale slices`. The rest of their hours is up to date. */
     char slices[STALE_SLICES_MAX * 3 * 8 + 1];
     bool lacks_condition_cache;
-    bool intact, needs_repair, incomplete,
-        has_timed_views; /* the last: some events of the period have no parts */
+    bool intact, needs_repair, incomplete; /* the last: some events of the period have no parts */
     uint64_t events, parts, threads;
 };
 

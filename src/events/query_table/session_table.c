@@ -134,7 +134,6 @@ void session_plan_read(struct script *s, struct session_plan *plan, const char *
     plan->intact = script_column(s, "intact") != 0;
     plan->needs_repair = script_column(s, "needs_repair") != 0;
     plan->incomplete = script_column(s, "incomplete") != 0;
-    plan->has_timed_views = script_column(s, "has_timed_views") != 0;
     plan->events = (uint64_t)script_column(s, "event_total");
     plan->parts = (uint64_t)script_column(s, "parts_before");
     plan->threads = (uint64_t)script_column(s, "threads");
@@ -174,7 +173,7 @@ struct reading {
     struct script s;
     struct session_plan plan; /* of the last one */
     struct buf stale;
-    bool usable, stored, incomplete, has_timed_views, replicated;
+    bool usable, stored, incomplete, replicated;
 };
 
 /* Without `stored`, all parts are made from the events. */
@@ -228,7 +227,6 @@ static void read_shard(struct reading *r, const struct session_period *period,
     r->usable = r->usable && !s->failed && r->plan.intact && !(shard != 0 && t->replicated);
     r->stored = r->stored || strcmp(r->plan.last_version, "0") != 0;
     r->incomplete = r->incomplete || r->plan.incomplete;
-    r->has_timed_views = r->has_timed_views || r->plan.has_timed_views;
     r->replicated = t->replicated;
     if (shard != 0) {
         buf_printf(&r->stale, "%s_shard_num = %u AND ", shard == 1 ? "(" : " OR ", shard);
@@ -250,6 +248,18 @@ static unsigned count_deletions(struct query_table *t, const char *project)
         count += t->sessions.clearings + *session_repairs(t, project);
     }
     return count;
+}
+
+static bool views_have_ids(struct reading *r, const struct session_period *period)
+{
+    bool stored = r->usable && r->stored;
+
+    buf_clear(&r->plan.project); /* without a session table, there is no plan */
+    statement_put_string(&r->plan.project, slice_cstr(period->project));
+    return send_for_period(
+               &r->s, &r->plan, stored ? "{{timed part or event}}" : "{{timed event}}", period,
+               (struct sql_value){"and is unstored", .sql = stored ? " AND {{stale}}" : ""}) &&
+           r->s.output.len == 0;
 }
 
 void session_table_read(struct query_table *t, const struct session_period *period,
@@ -277,13 +287,14 @@ void session_table_read(struct query_table *t, const struct session_period *peri
             table_of(&r.s)->sessions.doubted = true;
         }
     }
-    out->views_have_ids = r.usable && !r.replicated && !r.has_timed_views && !r.s.failed;
     if (r.usable && r.stored && !r.s.failed) {
         put_source(&out->sql, &r, true);
     }
     if (out->sql.len == 0) {
         put_source(&out->sql, &r, false);
     }
+    out->views_have_ids =
+        period->checks_views && t->next == NULL && !t->replicated && views_have_ids(&r, period);
     script_end(&r.s);
     buf_free(&r.plan.project);
     buf_free(&r.stale);

@@ -15,6 +15,7 @@ struct session_period {
     /* How many events of a part count, from type, names and part_size. NULL: no estimate. */
     const struct buf *matches;
     uint64_t events_max; /* for each thread of a query; a smaller project needs no estimate */
+    bool checks_views;   /* for views_have_ids */
 };
 
 struct session_source {

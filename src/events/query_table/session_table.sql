@@ -54,9 +54,6 @@ WITH
   (SELECT groupUniqArray(toRelativeHourNum(received_at))
     {{own events}} AND received_at < stored_until AND inserted_at BETWEEN state.checked_ms AND {{present}}
     AND ({{local}} OR {{last block of the part}} > state.block)) AS changed_hours,
-  (SELECT CAST((count(), countIf(empty(session_id) AND ({{is a view}}))), 'Tuple(events UInt64, timed_views UInt64)')
-    {{own events}} AND received_at >= stored_until
-    AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) AS unstored,
   arrayFilter(hour -> hour > 0, groupUniqArray(if({{unwanted}}, toRelativeHourNum(received_at), 0))) AS unwanted_hours,
   arrayDistinct(arrayConcat(state.hours, changed_hours, unwanted_hours)) AS hours,
   length(hours) > {{hours max}} AS too_many,
@@ -68,8 +65,8 @@ SELECT state.version AS last_version,
   toUInt8(counted = state.parts AND (state.version = 0 OR state.edition = {{edition}})
     AND state.checked_ms <= {{present}}) AS intact,
   toUInt8(notEmpty(hours) OR count() > counted) AS needs_repair,
-  toUInt8(notEmpty(hours) OR unstored.events > 0) AS incomplete,
-  toUInt8(notEmpty(hours) OR unstored.timed_views > 0 OR max(timed AND viewed)) AS has_timed_views,
+  toUInt8(notEmpty(hours) OR (SELECT count() {{own events}} AND received_at >= stored_until
+    AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) > 0) AS incomplete,
   sum(part_size) AS event_total,
   toUInt64(getSetting('max_threads')) AS threads
 {{own parts}}
@@ -103,6 +100,12 @@ SETTINGS final = 0, {{in the background}}{{no condition cache}}
 slice[1]
 -- name: slice's length
 slice[3] - slice[2]
+
+-- Has a row if a view has no session ID.
+-- name: timed event
+SELECT 1 AS n {{own events}} AND empty(session_id) AND ({{is a view}}){{and is unstored}} LIMIT 1 SETTINGS final = 0
+-- name: timed part or event
+(SELECT 1 AS n {{own parts}} AND timed AND viewed LIMIT 1) UNION ALL ({{timed event}})
 
 -- name: began in period
 began >= toDateTime64({{since}}, 6) AND began < toDateTime64({{before}}, 6)
