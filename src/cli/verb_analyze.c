@@ -120,7 +120,8 @@ static const struct arg_option traffic_options[] = {
      .help = "Also in a pipe, print the rates and the lists after events"},
     {"format", ARG_TEXT, &format, .value = "FORMAT", .help = "table, json, csv or spreadsheet"},
     {"table", ARG_TEXT, &table, .value = "NAME",
-     .help = "The table to print as CSV, such as totals or pages; the default is the first"},
+     .help = "The table to print as CSV, such as totals or pages; the default is current for "
+             "traffic, points for a trend, steps for a funnel and cohorts for retention"},
     {0}};
 #define FORMAT_OPTIONS (traffic_options + 1)
 

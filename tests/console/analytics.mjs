@@ -167,14 +167,10 @@ export function analyticsTests() {
     await see('0 visitors now');
     await visitors('1');
     assert.match(page.url(), /from=2025-03-01/);
-    await page.route(/traffic$/, (route) => route.abort()); // only the dates matter here
-    await page.clock.setFixedTime('2025-04-01T10:00:00Z');
-    for (const [range, from, to] of [['Last month', '03-01', '03-31'], ['Yesterday', '03-31', '03-31'], ['This month', '04-01', '04-01']]) {
-      const [request] = await Promise.all([page.waitForRequest(/traffic$/), choose('Period', range)]);
-      assert.deepEqual([request.postDataJSON().from, request.postDataJSON().to], [`2025-${from}`, `2025-${to}`]);
+    for (const [label, range] of [['Last month', 'last_month'], ['Yesterday', 'yesterday'], ['This month', 'this_month']]) {
+      const [response] = await Promise.all([page.waitForResponse(/traffic$/), choose('Period', label)]);
+      assert.deepEqual([response.status(), response.request().postDataJSON().range], [200, range]);
     }
-    await page.unrouteAll();
-    await page.clock.setSystemTime(Date.now());
   });
 
   test('sums, profile values, funnels of pages and cohorts by first visit', async () => {
@@ -270,6 +266,7 @@ export function analyticsTests() {
     await click('Search');
     await rowCount(1);
     await audit('persons');
+    assert.match(await downloaded('Download persons page 1 CSV'), /"distinct_ids".*\n.*""device-1""/);
     await follow(MARKUP);
     await see('device-1');
     await see('{"seats":3}');
@@ -314,7 +311,7 @@ export function analyticsTests() {
     assert.deepEqual(params(), { days: '90', event: 'signup' });
   });
 
-  test('cookieless mode has a switch, and traffic warns while it is off', async () => {
+  test('cookieless mode has a switch, and traffic warns about the time when it was off', async () => {
     await open('projects');
     await click('New project');
     await dialog.getByLabel('ID', { exact: true }).fill('journal');
@@ -331,14 +328,14 @@ export function analyticsTests() {
     await see('tallyman project set ID --cookieless');
     await see('Segment and other events must send');
     await audit('cookieless');
-    const hint = async (id) => JSON.parse(await server.cli('analyze', 'traffic', id, '--json')).hint;
+    const hint = async (id) => JSON.parse(await server.cli('analyze', 'traffic', id, '--from', '2025-03-24', '--to', '2025-03-30', '--json')).hint;
     assert.equal(await hint('site'), null);
     await follow('Events');
     await follow('Open setup');
     await click('Turn on');
     await click('Turn on', dialog);
     await see("cookieless_mode: 'always'");
-    assert.equal(await hint('journal'), null);
+    assert.match(await hint('journal'), /cookieless mode was off/);
   });
 
   test('conversion rates name their divisor, and tables download as text', async () => {
@@ -403,6 +400,7 @@ export function analyticsTests() {
     });
     await follow('Saved');
     for (const text of ['25% converted: 1 of 4', 'Mean of seats per day', 'Trend · Last 30 days', 'Retention · 2025-03-24 to']) await see(text);
+    await shows(page.locator('[data-report=Seats] .y-axis span'), ['0', '-1', '-2']);
     await visitors('5');
     await audit('saved');
     await page.unrouteAll();
@@ -424,6 +422,42 @@ export function analyticsTests() {
     await save(MARKUP, null, true);
     delete request.to;
     assert.deepEqual((await stored(MARKUP)).request, { ...request, from: '2025-03-01' });
+
+    const top = { to: '2025-03-26', days: 3, limit: 3 };
+    for (const [kind, own] of Object.entries({ traffic: {}, trend: { event: '$pageview', breakdown: '$page' },
+      funnel: { steps: ['$pageview', 'signup'], list_dropped: true }, retention: { event: '$pageview', breakdown: 'utm_campaign' } })) {
+      await server.cli('saved-report', 'save', 'store', 'A', kind, '--replace', '--request', JSON.stringify({ ...top, ...own }));
+      async function check() {
+        if (kind === 'trend') await see('Showing the 3 largest of 5 values');
+        if (kind !== 'retention') return;
+        await see('Did $pageview, then $pageview.');
+        const [file] = await Promise.all([page.waitForEvent('download'), click('Download retention 007 CSV')]);
+        assert.equal(file.suggestedFilename(), 'A - retention 007.csv');
+      }
+      await follow('Saved');
+      await check();
+      await follow('A');
+      await page.getByRole('button', { name: 'Close saved report' }).waitFor();
+      await page.getByRole('heading', { name: 'A', exact: true }).waitFor();
+      await check();
+      await save('A', null, true);
+      assert.deepEqual((await stored('A')).request, { ...top, ...own });
+    }
+    await choose('Period', 'Last month');
+    await save('A', null, true);
+    assert.deepEqual((await stored('A')).request,
+      { event: '$pageview', breakdown: 'utm_campaign', limit: 3, range: 'last_month', interval: 'week' });
+    await follow('Saved');
+    await see('Retention · Last month');
+    for (const [tab, interval] of [['trends', 'week'], ['retention', 'month']]) {
+      await save(tab, `${tab}?range=all&from=${new Date().toISOString().slice(0, 10)}&timezone=UTC`);
+      assert.equal((await stored(tab)).request.interval, interval);
+    }
+    assert.deepEqual(await page.evaluate(async () => {
+      const { lineChart } = await import(new URL('chart.js', document.querySelector('script').src));
+      const chart = lineChart({ times: [0, 1], series: [{ name: 'Sum', values: [-5, 7] }] });
+      return [...chart.querySelectorAll('.y-axis span')].map((label) => label.textContent);
+    }), ['8', '0', '-8']);
   });
 
   test('page groups are edited as lines', async () => {
@@ -432,6 +466,9 @@ export function analyticsTests() {
     await page.getByLabel('Patterns').fill('/orders/{id}');
     await click('Save page groups');
     await see('as in /orders/:id', dialog);
+    await page.getByLabel('Patterns').fill('/orders/:id, /docs/*');
+    await click('Save page groups');
+    await see('one pattern per line', dialog);
     await audit('page-groups');
     await page.getByLabel('Patterns').fill(' /orders/:id\n\n/docs/*\n');
     await click('Save page groups');

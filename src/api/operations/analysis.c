@@ -13,6 +13,11 @@ SQL_FILE(analysis_sql, "src/api/operations/analysis.sql");
 #define DAY_MS 86400000
 
 const char *const analysis_intervals[] = {"hour", "day", "week", "month", NULL};
+const char *const analysis_ranges[] = {"yesterday", "this_month", "last_month", NULL};
+
+enum { YESTERDAY, THIS_MONTH, LAST_MONTH };
+static const char *const range_ends[] = {"toDate(now(), zone) - 1", "toDate(now(), zone)",
+                                         "toStartOfMonth(now(), zone) - 1"};
 
 /* The number of the interval that has the time t, and the start of interval n, from the day d on.
  * Hours count from local midnight, so a day has 23 or 25 when the clocks change. */
@@ -69,11 +74,41 @@ static struct slice zone_of(const struct call *call)
     return own->given || stored[0] == '\0' ? own->text : slice_cstr(stored);
 }
 
+static int64_t month_start(int64_t day)
+{
+    char time[TIMEFMT_MS_LEN + 1];
+
+    timefmt_ms(time, (uint64_t)(day > 0 ? day : 0) * DAY_MS);
+    return day + 1 - ((time[8] - '0') * 10 + time[9] - '0');
+}
+
+/* *last starts as today in UTC. The time zone may be in the month of the day before or after. */
+static int bound_range(const struct call *call, int64_t *last, int64_t *days, struct err *e)
+{
+    int64_t range = call_input(call, "range")->number, first = month_start(*last - 1);
+
+    if (call_input(call, "from")->given || call_input(call, "to")->given ||
+        call_input(call, "days")->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "range cannot be combined with from, to or days");
+    }
+    if (range == YESTERDAY) {
+        first = --*last;
+    } else if (range == LAST_MONTH) {
+        first = month_start(first - 1);
+        *last = month_start(*last + 1) - 1;
+    }
+    *days = *last - first + 1;
+    return 0;
+}
+
 static int count_days(const struct call *call, int64_t *last, int64_t *days, struct err *e)
 {
     int64_t first = 0;
 
     *last = (int64_t)(os_clock_real_ms() / DAY_MS);
+    if (call_input(call, "range")->given) {
+        return bound_range(call, last, days, e);
+    }
     int r = read_day(call, "from", &first, e);
     r = r != 0 ? r : read_day(call, "to", last, e);
     *days = call_input(call, "days")->number;
@@ -105,7 +140,7 @@ static int keep(struct call *call, struct slice *out, struct err *e)
     return out->ptr != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the query");
 }
 
-static void put_period(struct call *call, int64_t days, int64_t unit)
+static void put_period(struct call *call, int64_t days, bool is_month, int64_t unit)
 {
     const struct input *from = call_input(call, "from"), *to = call_input(call, "to");
     char zone[80], first[48], last[80], limit[24];
@@ -114,12 +149,19 @@ static void put_period(struct call *call, int64_t days, int64_t unit)
     (void)snprintf(limit, sizeof limit, "%lld", (long long)call_input(call, "limit")->number);
     if (to->given) {
         (void)snprintf(last, sizeof last, "toDate('%s')", to->text.ptr);
+    } else if (call_input(call, "range")->given) {
+        (void)snprintf(last, sizeof last, "%s", range_ends[call_input(call, "range")->number]);
     } else {
         (void)snprintf(last, sizeof last, "greatest(toDate(now(), zone), %s)",
                        from->given ? "first_day" : "toDate(0)");
     }
     if (from->given) {
         (void)snprintf(first, sizeof first, "toDate('%s')", from->text.ptr);
+    } else if (is_month) {
+        (void)snprintf(first, sizeof first, "toStartOfMonth(last_day)");
+        /* Traffic compares calendar months if `from` is the first of one. */
+        call->inputs[from - call->inputs] =
+            (struct input){.given = true, .text = SLICE("YYYY-MM-01")};
     } else {
         (void)snprintf(first, sizeof first, "last_day - %lld", (long long)days - 1);
     }
@@ -208,7 +250,8 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
         return r;
     }
     int64_t unit = intervals_max != 0 ? call_input(call, "interval")->number : INTERVAL_DAY;
-    if (intervals_max != 0 && days * 24 > intervals_max * intervals[unit].hours) {
+    bool is_month = call_input(call, "range")->number > YESTERDAY;
+    if (intervals_max != 0 && (is_month ? 31 : days) * 24 > intervals_max * intervals[unit].hours) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "the period has more than %lld %ss; shorten it or choose a longer interval",
                        (long long)intervals_max, analysis_intervals[unit]);
@@ -222,7 +265,7 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
         .cost = 1,
         .exact = call_input(call, "exact")->number != 0};
     (void)snprintf(a->report.zone, sizeof a->report.zone, "%s", zone_of(call).ptr);
-    put_period(call, days, unit);
+    put_period(call, days, is_month, unit);
     r = put_selection(call, e);
     r = r != 0 ? r : analysis_put_page_groups(call, &call->scratch, e);
     r = r != 0 ? r : keep(call, &a->report.period, e);

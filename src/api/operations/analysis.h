@@ -14,7 +14,7 @@
 #define ANALYSIS_TEXT_BYTES 2048
 
 enum analysis_interval { INTERVAL_HOUR, INTERVAL_DAY, INTERVAL_WEEK, INTERVAL_MONTH };
-extern const char *const analysis_intervals[];
+extern const char *const analysis_intervals[], *const analysis_ranges[];
 
 // clang-format off
 #define PERIOD_FIELDS                                                                              \
@@ -22,6 +22,8 @@ extern const char *const analysis_intervals[];
     FIELD(TEXT, "to", "The last day, as YYYY-MM-DD; the default is today", .optional = true),      \
     FIELD(INT, "days", "The number of days, instead of from", .min = 1, .max = ANALYSIS_DAYS_MAX,  \
           .fallback = "30"),                                                                       \
+    FIELD(TEXT, "range", "A relative period, instead of from, to and days",                        \
+          .choices = analysis_ranges, .optional = true),                                           \
     FIELD(TEXT, "timezone", "The time zone of the days, such as Europe/Berlin; a project's own "   \
           "zone replaces the default", .max = PROJECT_ZONE_MAX, .fallback = "UTC")
 #define INTERVAL_FIELD                                                                             \

@@ -13,6 +13,7 @@ static const char *const kinds[] = {"traffic", "trend", "funnel", "retention", N
 static const char *const measures[] = {"events",          "persons", "sum",      "mean",
                                        "visitors",        "views",   "sessions", "bounce_rate",
                                        "session_seconds", NULL};
+enum { FIRST_OF_SUMS = 2, FIRST_OF_TRAFFIC = 4 }; /* indexes of measures */
 
 static struct slice member_or_null(struct slice report, const char *name)
 {
@@ -143,6 +144,24 @@ static int become_report(struct call *call, struct slice kind, struct slice requ
     return call_read_inputs(call, e);
 }
 
+static int check_measure(const struct input *measure, const struct call *report, struct err *e)
+{
+    bool is_trend = strcmp(report->op->id, "get-trend") == 0;
+    bool fits = strcmp(report->op->id, "get-traffic") == 0;
+    const char *needs = "a traffic report";
+
+    if (measure->number < FIRST_OF_SUMS) {
+        fits |= is_trend;
+        needs = "a trend or a traffic report";
+    } else if (measure->number < FIRST_OF_TRAFFIC) {
+        fits = is_trend && call_input(report, "sum")->given;
+        needs = "a trend whose request names a property in sum";
+    }
+    return fits || !measure->given
+               ? 0
+               : err_set(e, ERR_INVALID_REQUEST, "measure %s needs %s", measure->text.ptr, needs);
+}
+
 /* Leaves the text to store in call->scratch. Without a carrier, the analysis writes its
  * statement but does not run it. */
 static int check_report(struct call *call, struct err *e)
@@ -162,6 +181,7 @@ static int check_report(struct call *call, struct err *e)
     if (r == 0 && trial.op != NULL) {
         *(struct input *)call->state = *call_input(&trial, "timezone");
         r = trial.op->prepare(&trial, e);
+        r = r != 0 ? r : check_measure(call_input(call, "measure"), &trial, e);
     }
     buf_free(&trial.scratch);
     jw_object(&call->scratch, NULL);

@@ -117,8 +117,9 @@ export function analysis(signal, project, page) {
       (filter) => update(filterAddition(params, filter)));
     const picker = periodPicker(signal, project, params, update);
     picker.append(named('refresh', button('Refresh', () => load(true))));
-    if (can('project:manage')) picker.append(named('save', button('Save', () => saveReport(project, page.operation, requestOf(params)))));
+    if (can('project:manage')) picker.append(named('save', button('Save', () => saveReport(project, page.operation, requestOf))));
     redraw(controls,
+      params.has('saved') && div('row', h('h2', {}, params.get('saved')), button('Close saved report', () => update({ saved: '', limit: '' }), 'switch')),
       div('toolbar', div('row', named('filter', button('Add filter', addFilter)),
         filterChips(filtersIn(params, 'filter', 'person'), page.filters.labels, update), page.status), picker),
       page.controls?.(params, update));

@@ -38,8 +38,10 @@ function roundUp(value) {
  */
 function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) {
   const all = series.flatMap(({ values }) => values).filter(Number.isFinite);
-  const low = 0 - roundUp(-Math.min(0, ...all));
-  const high = roundUp(Math.max(least, ...all)) || (format ? 1 : 2);
+  const [below, above] = [roundUp(-Math.min(0, ...all)), roundUp(Math.max(0, ...all))];
+  // With both signs the scale is symmetric, so that its middle label is zero.
+  const low = below && -Math.max(below, above);
+  const high = below ? above && -low : Math.max(least, above) || (format ? 1 : 2);
   const y = (/** @type {number} */ value) => (100 * (high - value)) / (high - low);
   const style = (/** @type {number} */ index) => (series[index].labels ? 'earlier' : `series-${index}`);
 

@@ -1,5 +1,6 @@
 // Downloads the rows of a report. The rules are those of the format `spreadsheet` (base/spreadsheet.c).
 import { button, download } from './components.js';
+import { routeParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -19,11 +20,13 @@ const flatten = (row) => Object.fromEntries(Object.entries(row).flatMap(([name, 
 
 /** @param {string} name Of the file. @param {Json[]} rows @param {string} [label] */
 export function csvButton(name, rows, label = 'CSV') {
-  function save() {
+  /** @param {HTMLElement} target */
+  function save(target) {
+    const file = [target.closest('article')?.dataset.report ?? routeParams().get('saved'), `${name}.csv`].filter(Boolean).join(' - ');
     const flat = rows.map(flatten);
     const columns = [...new Set(flat.flatMap(Object.keys))];
     const lines = [columns, ...flat.map((row) => columns.map((column) => row[column]))];
-    download(`${name}.csv`, new Blob(['\ufeff', ...lines.map((line) => `${line.map(cell).join()}\n`)], { type: 'text/csv' }));
+    download(file, new Blob(['\ufeff', ...lines.map((line) => `${line.map(cell).join()}\n`)], { type: 'text/csv' }));
   }
   return rows.length > 0 && Object.assign(button(label, save, 'switch csv'), { ariaLabel: `Download ${name} CSV` });
 }

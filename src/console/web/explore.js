@@ -110,9 +110,11 @@ function breakdownChoice({ signal, project, labels }, params, update) {
 /** @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update @param {Content[]} fields */
 const builder = (catalog, params, update, ...fields) => div('card builder', ...fields, breakdownChoice(catalog, params, update));
 
+const limitOf = (/** @type {URLSearchParams} */ params) => Number(params.get('limit') ?? SERIES_MAX);
+
 /** @param {URLSearchParams} params */
 const common = (params) =>
-  ({ breakdown: params.get('breakdown') ?? undefined, person_breakdown: params.get('profile') ?? undefined, limit: SERIES_MAX });
+  ({ breakdown: params.get('breakdown') ?? undefined, person_breakdown: params.get('profile') ?? undefined, limit: limitOf(params) });
 
 /** @param {string | null} value @param {string} whole @param {URLSearchParams} params */
 const groupName = (value, whole, params) => (value === null ? whole
@@ -121,9 +123,9 @@ const groupName = (value, whole, params) => (value === null ? whole
 /** @param {Json[]} rows @returns {[string | null, Json[]][]} */
 const groups = (rows) => groupBy(rows, ({ value }) => value);
 
-/** @param {Json} result */
-const omitted = ({ breakdown_values: total }) =>
-  total > SERIES_MAX && div('muted', `Showing the ${SERIES_MAX} largest of ${count(total, 'value')}.`);
+/** @param {Json} result @param {URLSearchParams} params */
+const omitted = ({ breakdown_values: total }, params) =>
+  total > limitOf(params) && div('muted', `Showing the ${limitOf(params)} largest of ${count(total, 'value')}.`);
 
 /** Explains an empty result whose link names events that the catalog lacks. @param {Catalog} catalog @param {URLSearchParams} params */
 const unknownEvents = ({ names }, params) => [...new Set(['event', 'return', 'step'].flatMap((key) => params.getAll(key)))]
@@ -160,7 +162,7 @@ function trend(catalog, result, params) {
   const lines = groups(result.points);
   const starts = lines[0][1].map(({ start }) => start);
   const interval = intervalOf(params);
-  const series = lines.map(([value, points]) =>
+  const series = lines.slice(0, SERIES_MAX).map(([value, points]) =>
     ({ name: groupName(value, event, params), values: points.map((point) => point[measure] ?? NaN) }));
   /** @param {string} name @returns {import('./components.js').Column} */
   const column = (name) => [capitalize(name), (row) => amount(row[name]), 'number'];
@@ -173,8 +175,9 @@ function trend(catalog, result, params) {
           (row) => groupName(row.value, event, params)],
         ...['persons', 'events', ...(sum ? ['sum', 'mean'] : [])].map(column),
       ], result.totals, 'grid')),
+    lines.length > SERIES_MAX && div('muted', `The chart has the first ${SERIES_MAX} values.`),
     result.not_numbers > 0 && div('muted', `Left out because they are not numbers: ${count(result.not_numbers, 'value')} of ${sum}.`),
-    omitted(result),
+    omitted(result, params),
   ];
 }
 
@@ -233,7 +236,7 @@ async function showDropped({ signal, project }, request, { value, step }) {
   showDetails(`Dropped off before step ${step}`, [
     div('muted', `${ids.length < dropped ? `${ids.length} of ` : ''}${count(dropped, 'person')}`),
     h('ul', { class: 'ids' }, ids.map((id) => h('li', {}, link(id, personRoute(project, id))))),
-  ], csvButton('dropped persons', ids.map((id) => ({ distinct_id: id }))));
+  ], csvButton(`dropped persons ${value ?? ''}`.trim(), ids.map((id) => ({ distinct_id: id }))));
 }
 
 /** @param {Catalog} catalog @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
@@ -241,7 +244,7 @@ function funnel(catalog, [value, steps], params, request) {
   const entered = steps[0].persons;
   const converted = steps[steps.length - 1].persons;
   const note = `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, 'person')}`;
-  const actions = csvButton('funnel', steps);
+  const actions = csvButton(`funnel ${groupName(value, '', params)}`.trim(), steps);
   return card({ title: groupName(value, 'All persons', params), note, actions }, h('ol', { class: 'funnel' }, steps.map((row, at) => {
     const { event, persons, dropped, median_seconds: median } = row;
     const filters = [...(at ? [] : filtersIn(params, 'filter')), ...stepFilters(params, at)];
@@ -260,7 +263,7 @@ function funnel(catalog, [value, steps], params, request) {
 function funnelCards(catalog, result, params, request) {
   const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
   if (funnels.length === 0) return div('card', nothingFound());
-  return [div(funnels.length > 1 ? 'halves' : 'stack', funnels.map((group) => funnel(catalog, group, params, request))), omitted(result)];
+  return [div(funnels.length > 1 ? 'halves' : 'stack', funnels.map((group) => funnel(catalog, group, params, request))), omitted(result, params)];
 }
 
 export const funnelsTab = withCatalog((catalog) => ({
@@ -284,7 +287,7 @@ export const funnelsTab = withCatalog((catalog) => ({
 }));
 
 /** @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
-function cohortTable([value, cohorts], params, { interval, cohort }) {
+function cohortTable([value, cohorts], params, { interval, cohort, event = 'any event', return_event: returnEvent = event }) {
   const width = Math.max(...cohorts.map(({ returned, ended }) => Math.min(returned.length, ended + 1)));
   // Nearly everyone is counted in the first interval, so the later ones set the scale.
   const best = Math.max(0.01, ...cohorts.map(({ persons, returned }) => Math.max(0, ...returned.slice(1)) / persons));
@@ -293,9 +296,10 @@ function cohortTable([value, cohorts], params, { interval, cohort }) {
     h('div', { class: at === ended ? 'running' : `heat-${Math.min(5, Math.ceil((4 * returned[at]) / persons / best))}`,
       title: `${count(returned[at], 'person')}${at === ended ? ' so far' : ''}` }, percent(returned[at], persons)), 'heat'];
   const running = cohorts.some(({ returned, ended }) => ended < returned.length);
-  const note = `Grouped by their first ${interval} ${cohort === 'first_ever' ? 'ever' : 'in the period'}.` +
+  const note = `Did ${event}, then ${returnEvent}. Grouped by their first ${interval} ${cohort === 'first_ever' ? 'ever' : 'in the period'}.` +
     (running ? ` A dashed ${interval} is still running, or cut off by the period.` : '');
-  return card({ title: groupName(value, 'All persons', params), note, actions: csvButton('retention', cohorts) }, table([
+  const actions = csvButton(`retention ${groupName(value, '', params)}`.trim(), cohorts);
+  return card({ title: groupName(value, 'All persons', params), note, actions }, table([
     ['Cohort', ({ start }) => intervalLabel(start, interval)],
     ['Persons', ({ persons }) => number(persons), 'number'],
     ...Array.from({ length: width }, (_, at) => column(at)),
@@ -308,7 +312,7 @@ const noCohorts = ({ cohort }) => (cohort === 'first_ever'
 
 /** @param {Json} result @param {URLSearchParams} params @param {Json} request */
 const cohortCards = (result, params, request) => (result.cohorts.length === 0 ? div('card', noCohorts(request))
-  : [...groups(result.cohorts).map((group) => cohortTable(group, params, request)), omitted(result)]);
+  : [...groups(result.cohorts).map((group) => cohortTable(group, params, request)), omitted(result, params)]);
 
 export const retentionTab = withCatalog((catalog) => ({
   operation: 'retention',

@@ -1,7 +1,9 @@
 // Regions that load their content and keep it current, and paged lists built on them.
 import { post } from './api.js';
 import { button, failure, loading, table, toast } from './components.js';
+import { csvButton } from './csv.js';
 import { div, h, patch, replace } from './dom.js';
+import { routePath } from './route.js';
 
 /** @typedef {import('./dom.js').Content} Content */
 /** @typedef {import('./api.js').Json} Json */
@@ -89,7 +91,10 @@ export function pagedTable(signal, { load, columns, whenEmpty, refreshMs }) {
     let result = await load(cursors[page], current);
     while (result.rows.length === 0 && page > 0) result = await load(cursors[--page], current);
     cursors[page + 1] = result.next;
-    return result.rows.length ? [table(columns, result.rows), pager(page, result.next != null, go)] : whenEmpty();
+    const flat = result.rows.map((row) => Object.fromEntries(Object.entries(row).map(([name, value]) =>
+      [name, value && typeof value === 'object' ? JSON.stringify(value) : value])));
+    const csv = div('row end', csvButton(`${routePath().split('/').pop()} page ${page + 1}`, flat));
+    return result.rows.length ? [table(columns, result.rows), csv, pager(page, result.next != null, go)] : whenEmpty();
   }, refreshMs);
 
   /** @param {number} target */

@@ -14,14 +14,19 @@ const RANGES = [
   ['1', 'Today'], ['yesterday', 'Yesterday'], ['7', 'Last 7 days'], ['30', 'Last 30 days'], ['90', 'Last 90 days'],
   ['365', 'Last 365 days'], ['month', 'This month'], ['last-month', 'Last month'], ['all', 'All time'],
 ];
+/** The API's names for the ranges that the server resolves. */
+const API_RANGES = new Map([['yesterday', 'yesterday'], ['month', 'this_month'], ['last-month', 'last_month']]);
 const NO_PERIOD = { range: '', days: '', from: '', to: '', interval: '' };
 
 const localZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
 let defaultZone = localZone();
+/** The time zone of a request that names none. */
+export let serverZone = 'UTC';
 
 /** Reports use the open project's time zone, or else the browser's. @param {string | undefined} zone */
 export function setDefaultZone(zone) {
   defaultZone = zone ?? localZone();
+  serverZone = zone ?? 'UTC';
 }
 
 /** As YYYY-MM-DD. The server reports an unknown zone. @param {string} timeZone */
@@ -33,39 +38,27 @@ function todayIn(timeZone) {
   }
 }
 
-/** @param {string} day */
-const dayBefore = (day) => new Date(Date.parse(day) - DAY_MS).toISOString().slice(0, 10);
-
-/** @param {string} day */
-const monthStart = (day) => `${day.slice(0, 8)}01`;
-
 /** The request's fields for the period in the URL. @param {URLSearchParams} params */
 export function period(params) {
   const timezone = params.get('timezone') ?? defaultZone;
-  const today = todayIn(timezone);
-  const monthEnd = dayBefore(monthStart(today));
-  const ranges = new Map([
-    ['yesterday', [dayBefore(today), dayBefore(today)]],
-    ['month', [monthStart(today), today]],
-    ['last-month', [monthStart(monthEnd), monthEnd]],
-    ['all', [params.get('from'), today]],
-    ['since', [params.get('from'), today]],
-  ]);
-  const [from, to] = ranges.get(params.get('range') ?? '') ?? [params.get('from'), params.get('to')];
+  const [name, from] = [params.get('range') ?? '', params.get('from')];
+  if (API_RANGES.has(name)) return { range: API_RANGES.get(name), timezone };
+  const to = ['all', 'since'].includes(name) ? todayIn(timezone) : params.get('to');
   return from && to ? { from, to, timezone } : { days: Number(params.get('days') ?? 30), timezone };
 }
 
 /** The reverse of period, for any request of the API. @param {Json} request */
-export function periodParams({ from, to, days = 30 }) {
+export function periodParams({ range, from, to, days = 30 }) {
+  if (range) return { range: [...API_RANGES].find(([, name]) => name === range)?.[0] };
   if (!to) return from ? { range: 'since', from } : { days };
   return { from: from ?? new Date(Date.parse(to) - (days - 1) * DAY_MS).toISOString().slice(0, 10), to };
 }
 
 /** @param {Json} request */
 export function periodLabel(request) {
-  const { from, to, days } = periodParams(request);
+  const { range, from, to, days } = periodParams(request);
   if (from) return to ? `${from} to ${to}` : `Since ${from}`;
-  return days === 1 ? 'Today' : `Last ${days} days`;
+  return new Map(RANGES).get(range ?? String(days)) ?? `Last ${days} days`;
 }
 
 /**
@@ -86,17 +79,17 @@ export function withPeriodOf(source, params) {
  * @param {URLSearchParams} params @param {number} [most]
  */
 export function intervalOf(params, most = 100) {
-  const { from, to, days } = period(params);
-  const length = from && to ? (Date.parse(to) - Date.parse(from)) / DAY_MS + 1 : Number(days);
+  const { range, from, to, days } = period(params);
+  const length = from && to ? (Date.parse(to) - Date.parse(from)) / DAY_MS + 1 : days ?? (range === 'yesterday' ? 1 : 31);
   return params.get('interval') ??
     (24 * length <= most ? 'hour' : length <= most ? 'day' : length <= 7 * most ? 'week' : 'month');
 }
 
 /** The index of the interval that contains the current time, or -1. @param {string[]} starts @param {URLSearchParams} params */
 export function currentInterval(starts, params) {
-  const { to, timezone } = period(params);
+  const { range, to, timezone } = period(params);
   const today = todayIn(timezone);
-  if (to && to < today) return -1;
+  if (range ? range !== 'this_month' : to && to < today) return -1;
   return starts.findLastIndex((start) => (start.includes('T') ? Date.parse(start) <= Date.now() : start <= today));
 }
 
@@ -104,7 +97,7 @@ export function currentInterval(starts, params) {
 async function firstMonth(signal, project, timezone) {
   const days = DAYS_MAX - 31; // leaves room for the rest of that month
   const { points } = await report(project, 'trend', { days, timezone, interval: 'month' }, signal);
-  return points.find((/** @type {Json} */ { events }) => events)?.start ?? monthStart(todayIn(timezone));
+  return points.find((/** @type {Json} */ { events }) => events)?.start ?? `${todayIn(timezone).slice(0, 8)}01`;
 }
 
 /** @param {AbortSignal} signal @param {string} project @param {URLSearchParams} params @param {import('./analysis.js').Update} update */
@@ -131,7 +124,7 @@ export function periodPicker(signal, project, params, update) {
     }
   }
   const ranges = new Map(RANGES);
-  const current = from ? params.get('range') ?? 'dates' : String(days);
+  const current = days === undefined ? params.get('range') ?? 'dates' : String(days);
   if (!ranges.has(current)) ranges.set(current, periodLabel({ from, to, days }));
   const range = select([...ranges, ['custom', 'Custom…']], current, (value) => choose(value).catch((error) => {
     range.value = current;

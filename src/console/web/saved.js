@@ -3,9 +3,12 @@ import { api, can, post, projectPath } from './api.js';
 import { button, card, checkbox, link, textField, toast } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
+import { filterChange, filtersFrom } from './filters.js';
 import { live } from './live.js';
-import { periodLabel } from './period.js';
+import { periodLabel, periodParams, serverZone } from './period.js';
 import { routeParams, setParams, withParams } from './route.js';
+
+/** @typedef {import('./api.js').Json} Json */
 
 /** @param {string} project */
 const savedPath = (project) => `${projectPath(project)}/saved-queries`;
@@ -31,11 +34,53 @@ export function saveQuery(project, sql, name, saved) {
 /** @param {string} project */
 export const reportsPath = (project) => `${projectPath(project)}/saved-reports`;
 
-/** @param {string} project @param {string} kind @param {import('./api.js').Json} shown The request on the page. */
-export function saveReport(project, kind, shown) {
+/** Each kind's tab, and the server's defaults where the tab has others. @type {Record<string, [string, Json]>} */
+const KINDS = {
+  traffic: ['traffic', { interval: 'day' }],
+  trend: ['trends', { interval: 'day' }],
+  funnel: ['funnels', {}],
+  retention: ['retention', { interval: 'day', cohort: 'first_in_period' }],
+};
+
+/** A saved report's tab, its request with defaults, and the parameters with which the tab makes it. @param {Json} saved */
+export function reopen({ name, kind, measure, request: stored }) {
+  const [tab, defaults] = KINDS[kind] ?? KINDS.traffic;
+  const request = { timezone: serverZone, ...defaults, ...stored };
+  /** @type {Json[]} */
+  const steps = request.step_filters ?? [];
+  const filters = [filtersFrom('filter', request.filters ?? {}), filtersFrom('person', request.person_filters ?? {}),
+    ...steps.map((each, at) => filtersFrom(`step${at + 1}`, each))].flat();
+  const { timezone, interval, event, breakdown, cohort, limit } = request;
+  const all = Object.assign({ saved: name, ...periodParams(request), timezone, interval, event, breakdown, cohort, limit,
+    profile: request.person_breakdown, of: request.sum, step: request.steps, window: request.window_seconds,
+    return: request.return_event, exact: request.exact ? '1' : null,
+    [kind === 'traffic' ? 'metric' : 'count']: measure ?? (request.sum && 'sum'),
+  }, ...filters.map((filter) => filterChange(filter)));
+  const pairs = Object.entries(all).flatMap(([key, values]) => [values ?? []].flat().map((value) => [key, String(value)]));
+  return { tab, request, params: new URLSearchParams(pairs) };
+}
+
+/** @param {string} project @param {string} kind @param {(params: URLSearchParams) => Json} requestOf */
+export async function saveReport(project, kind, requestOf) {
+  /** @param {URLSearchParams} source @returns {Json} */
+  function fieldsOf(source) {
+    const [fields, chosen] = [requestOf(source), source.get('metric') ?? source.get('count') ?? undefined];
+    if (['all', 'since'].includes(source.get('range') ?? '')) delete fields.to;
+    return { ...fields, measure: ['sum', 'mean'].includes(chosen ?? '') && !fields.sum ? undefined : chosen };
+  }
   const params = routeParams();
-  const request = ['all', 'since'].includes(params.get('range') ?? '') ? { ...shown, to: undefined } : shown;
-  const measure = params.get('metric') ?? params.get('count') ?? undefined;
+  const { reports } = params.has('saved') ? await api(reportsPath(project)) : { reports: [] };
+  const saved = reports.find((/** @type {Json} */ each) => each.name === params.get('saved') && each.kind === kind && each.request);
+  // A reopened report keeps the stored value of each field that was not changed on the page.
+  const [before, now] = [saved ? fieldsOf(reopen(saved).params) : {}, fieldsOf(params)];
+  const changed = Object.keys({ ...before, ...now }).filter((key) => JSON.stringify(before[key]) !== JSON.stringify(now[key]));
+  const period = ['range', 'days', 'from', 'to'];
+  if (period.some((key) => changed.includes(key))) changed.push(...period, 'interval');
+  const { measure, ...request } =
+    { ...saved?.request, measure: saved?.measure ?? undefined, ...Object.fromEntries(changed.map((key) => [key, now[key]])) };
+  // Shorter intervals of a growing period would pass the server's limit on their number.
+  const grows = request.from && !request.to && request.interval && changed.includes('interval');
+  if (grows && request.interval !== 'month') request.interval = kind === 'retention' ? 'month' : 'week';
   /** @param {FormData} data */
   async function action(data) {
     const name = String(data.get('name')).trim();
@@ -45,7 +90,8 @@ export function saveReport(project, kind, shown) {
   ask({ title: 'Save report', confirm: 'Save report', action },
     textField('Name', 'name', { required: true, value: params.get('saved') }), checkbox('Replace a report that has this name', 'replace'),
     h('p', {}, `${periodLabel(request)}: `, request.to
-      ? 'these dates stay fixed. For a period that moves, choose one such as “Last 30 days”.' : 'the period always ends on the current day.'),
+      ? 'these dates stay fixed. For a period that moves, choose one such as “Last 30 days”.' : 'the period moves with the current day.',
+    grows && ` It keeps growing, so it is saved by ${request.interval}.`),
     h('p', { class: 'muted' }, 'Everyone who can query this project can open it. Shared links do not show it.'));
 }
 

@@ -202,7 +202,7 @@ export function trafficTab(signal, { id }) {
   return analysis(signal, id, {
     operation: 'traffic',
     load: loadWithBaseline,
-    request: (params) => ({ interval: intervalOf(params), limit: ROWS_MAX }),
+    request: (params) => ({ interval: intervalOf(params), limit: Number(params.get('limit') ?? ROWS_MAX) }),
     filters: { labels: LABELS, suggest: (name) => latest[CARDS.flat().find(([, filter]) => filter === name)?.[0] ?? ''] },
     status,
     render(result, params, update) {

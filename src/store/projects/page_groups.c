@@ -12,6 +12,9 @@ static const char *find_mistake(struct slice pattern)
     if (pattern.ptr[0] != '/' || pattern.ptr[1] == '/') {
         return "must begin with / and have no host, as in /orders/:id";
     }
+    if (strstr(pattern.ptr, ", /") != NULL || strstr(pattern.ptr, ",/") != NULL) {
+        return "is a list; give one pattern per line, or in JSON one per string";
+    }
     for (const char *at = pattern.ptr + 1; at < pattern.ptr + pattern.len; at++) {
         unsigned char c = (unsigned char)*at;
 

@@ -14,7 +14,8 @@ static const char *noun_of(const struct saved_query *q)
 
 static int not_found(const struct saved_query *q, struct err *e)
 {
-    return err_set(e, ERR_NOT_FOUND, "the project has no saved %s of this name", noun_of(q));
+    return err_set(e, ERR_NOT_FOUND, "the project has no saved %s \"%.*s\"", noun_of(q),
+                   (int)q->name.len, q->name.ptr);
 }
 
 int saved_query_put(struct store *s, const struct saved_query *q, bool replace, struct err *e)

@@ -2,6 +2,7 @@
 import csv
 import io
 import json
+from datetime import datetime, timedelta, timezone
 
 import pytest
 from access_kit import tool_call, unpack
@@ -65,9 +66,15 @@ def test_validation_and_limits(server):
         ("traffic", {"filters": {"plan": "pro"}}, "filters can have"), ("trend", {"from": "today"}, "a date"),
         ("retention", {"interval": "hour"}, "100 hours"), ("trend", {"timezone": "Europe/Berln"}, "unknown"),
         ("trend", {"event": "e" * 2048, "sum": "s" * 2048}, "4096 bytes"),
+        ("trend", {"range": "yesterday", "days": 1}, "cannot be combined"), ("trend", {"range": "week"}, "this_month"),
+        ("retention", {"range": "this_month", "interval": "hour"}, "100 hours"),
     ]:
         assert cause in save(client, "a", kind, request, 400)["message"]
     save(client, "a\n", "trend", {}, 400)
+    for kind, measure in [("trend", "bounce_rate"), ("trend", "visitors"), ("trend", "sum"), ("traffic", "mean"),
+                          ("retention", "persons")]:
+        assert f"measure {measure} needs" in save(client, "a", kind, {}, 400, measure=measure)["message"]
+    assert 'no saved report "nope"' in server.cli("saved-report", "run", client.name, "nope", check=1).stderr
     largest = {"kind": "trend", "request": {"event": "e" * 2048, "sum": "s" * 2027}}
     for number in range(50):
         assert client.request("POST", "saved-reports", {"name": f"{number:0100}", **largest}).status == 200
@@ -104,6 +111,34 @@ def test_a_saved_report_gives_the_result_of_its_analysis(site):
     assert site.call("run-saved-report", "saved-reports/result?name=trend", 200)["kind"] == "trend"
     assert site.server.cli("saved-report", "run", site.name, "traffic", check=0).stdout == analyze(
         site, "traffic", "--all").stdout
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("zone, hours", [("Pacific/Kiritimati", 14), ("Etc/GMT+12", -12)])
+def test_a_range_gives_the_result_of_its_dates_in_the_time_zone(site, zone, hours):
+    client, day = Client(site.server), timedelta(days=1)
+    site.server.allow_queries()
+    now = datetime.now(timezone(timedelta(hours=hours)))
+    batch = [{"event": "a", "distinct_id": "ann", "timestamp": (now - n * day).isoformat()} for n in range(100)]
+    assert client.request("POST", "/batch", {"api_key": client.token, "batch": batch}).status == 200
+    site.server.settle()
+
+    def by_dates(name):
+        today = datetime.now(now.tzinfo).date()
+        last = {"yesterday": today - day, "this_month": today, "last_month": today.replace(day=1) - day}[name]
+        first = last if name == "yesterday" else last.replace(day=1)
+        return periods(client.request("POST", "traffic", {"from": str(first), "to": str(last), "timezone": zone}).json)
+
+    def periods(result):
+        return [result[period][key] for period in ("current", "previous") for key in ("from", "to", "events")]
+
+    for name in ("yesterday", "this_month", "last_month"):
+        save(client, name, "traffic", {"range": name, "timezone": zone}, measure="bounce_rate")
+        before = by_dates(name)
+        found = periods(over_mcp(client, "read", "query:read", "run-saved-report", query={"name": name})["result"])
+        assert found == before or found == by_dates(name)  # midnight may have passed
+    for kind, *flags in (["trend"], ["retention"], ["funnel", "--steps", "a,a"]):
+        site.server.cli("analyze", kind, client.name, "--range", "last_month", *flags, check=0)
 
 
 @pytest.mark.costly
