@@ -15,7 +15,6 @@ SQL_FILE(analysis_sql, "src/api/operations/analysis.sql");
 const char *const analysis_intervals[] = {"hour", "day", "week", "month", NULL};
 const char *const analysis_ranges[] = {"yesterday", "this_month", "last_month", NULL};
 
-enum { YESTERDAY, THIS_MONTH, LAST_MONTH };
 static const char *const range_ends[] = {"toDate(now(), zone) - 1", "toDate(now(), zone)",
                                          "toStartOfMonth(now(), zone) - 1"};
 
@@ -91,9 +90,9 @@ static int bound_range(const struct call *call, int64_t *last, int64_t *days, st
         call_input(call, "days")->given) {
         return err_set(e, ERR_INVALID_REQUEST, "range cannot be combined with from, to or days");
     }
-    if (range == YESTERDAY) {
+    if (range == RANGE_YESTERDAY) {
         first = --*last;
-    } else if (range == LAST_MONTH) {
+    } else if (range == RANGE_LAST_MONTH) {
         first = month_start(first - 1);
         *last = month_start(*last + 1) - 1;
     }
@@ -159,9 +158,6 @@ static void put_period(struct call *call, int64_t days, bool is_month, int64_t u
         (void)snprintf(first, sizeof first, "toDate('%s')", from->text.ptr);
     } else if (is_month) {
         (void)snprintf(first, sizeof first, "toStartOfMonth(last_day)");
-        /* Traffic compares calendar months if `from` is the first of one. */
-        call->inputs[from - call->inputs] =
-            (struct input){.given = true, .text = SLICE("YYYY-MM-01")};
     } else {
         (void)snprintf(first, sizeof first, "last_day - %lld", (long long)days - 1);
     }
@@ -250,7 +246,7 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
         return r;
     }
     int64_t unit = intervals_max != 0 ? call_input(call, "interval")->number : INTERVAL_DAY;
-    bool is_month = call_input(call, "range")->number > YESTERDAY;
+    bool is_month = call_input(call, "range")->number > RANGE_YESTERDAY;
     if (intervals_max != 0 && (is_month ? 31 : days) * 24 > intervals_max * intervals[unit].hours) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "the period has more than %lld %ss; shorten it or choose a longer interval",

@@ -14,6 +14,7 @@
 #define ANALYSIS_TEXT_BYTES 2048
 
 enum analysis_interval { INTERVAL_HOUR, INTERVAL_DAY, INTERVAL_WEEK, INTERVAL_MONTH };
+enum analysis_range { RANGE_YESTERDAY, RANGE_THIS_MONTH, RANGE_LAST_MONTH };
 extern const char *const analysis_intervals[], *const analysis_ranges[];
 
 // clang-format off

@@ -110,7 +110,8 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
     struct query_report *report = &((struct analysis *)call->state)->report;
     const struct input *from = call_input(call, "from");
     bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
-    bool from_first = from->given && slice_eq(slice_from(from->text, 7), SLICE("-01"));
+    bool from_first = (from->given && slice_eq(slice_from(from->text, 7), SLICE("-01"))) ||
+                      call_input(call, "range")->number > RANGE_YESTERDAY;
     bool by_event = if_given(c, ON_EVENT) != NULL, by_visit = false;
 
     for (enum condition which = 0; which < CONDITION_COUNT; which++) {

@@ -181,9 +181,18 @@ FROM (
 ARRAY JOIN items AS name
 GROUP BY viewed, name
 
--- Rules out most sessions before they are built. Those of a person with a matching view stay, with others' parts of them.
+-- Rules out most sessions before they are built. Those with a matching view stay. If that person may have a session
+-- without a view, all their sessions stay, to decide which visit its events belong to.
 -- name: of a person who may pass
-session_key IN (SELECT arrayJoin(groupArray(session_key)) FROM tracked GROUP BY person HAVING max(viewed AND {{view passes}}))
+session_key IN (
+  SELECT arrayJoin(if(arrayUniq(all_keys) = arrayUniq(visit_keys), passing_keys, all_keys))
+  FROM (
+    SELECT groupArray(session_key) AS all_keys, groupArrayIf(session_key, viewed AND NOT timed) AS visit_keys,
+      groupArrayIf(session_key, viewed AND {{view passes}}) AS passing_keys
+    FROM tracked
+    WHERE device_type != '$crawler'
+    GROUP BY person
+    HAVING notEmpty(passing_keys)))
 
 -- The fields of the arrays and tuples above. An alias for each would add to the time that planning takes.
 -- name: campaign field

@@ -169,7 +169,7 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     assert "engine recover" in site.run("backup", site.place.with_name("second"), code=3)
     assert (site.place / "backup.json").read_text() == listing
     assert "erasure is incomplete" in site.run("event", "erase", site.name, "--distinct-id", "ann", "--yes", code=1)
-    assert site.request("POST", "user-erasures", {"distinct_id": "nobody"}).status == 202
+    assert site.request("POST", "user-erasures", {"user": "nobody"}).status == 202
     assert "cannot wait for erasures" in site.run("wait", code=1)
 
     assert "no events are missing" in site.recover()
