@@ -105,6 +105,7 @@ static bool take_named(struct follow *f)
     if (strcmp(f->event, "end") == 0) {
         return take_end(f);
     }
+    f->moved |= strcmp(f->event, "caught_up") == 0; /* an idle stream has recovered too */
     if (strcmp(f->event, "caught_up") == 0 && f->until_caught_up) {
         f->ending = END_CAUGHT_UP;
         return false;

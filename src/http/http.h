@@ -171,6 +171,7 @@ struct http_handover {
     bool (*store)(int fd); /* optional: is offered a new socket; true if it has kept a copy */
 };
 bool http_is_bound_to(int fd, const char *address);
+bool http_has_port_of(int fd, const char *address);
 /* http_listen_tcp for an address that serves only the routes of this site. Unless the site is 0,
  * those routes must authenticate their clients, so any address is accepted. */
 int http_listen_site(struct http_server *s, const char *address, unsigned site,

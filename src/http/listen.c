@@ -141,6 +141,18 @@ bool http_is_bound_to(int fd, const char *address)
            memcmp(&wanted, &bound, len) == 0;
 }
 
+bool http_has_port_of(int fd, const char *address)
+{
+    union address wanted, bound = {0};
+    unsigned len = 0, bound_len = sizeof bound;
+    bool loopback;
+
+    /* Both families have the port in the same place. */
+    return parse_address(address, &wanted, &len, &loopback) &&
+           os_getsockname(fd, &bound.any, &bound_len) == 0 &&
+           bound.v4.sin_port == wanted.v4.sin_port;
+}
+
 int http_listen_site(struct http_server *s, const char *address, unsigned site,
                      struct http_handover handover, unsigned *port, struct err *e)
 {

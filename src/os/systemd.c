@@ -140,6 +140,14 @@ void systemd_notify(const char *state)
     (void)send_state(state, -1);
 }
 
+void systemd_report_failure(const struct err *e)
+{
+    char state[sizeof "STATUS=" + sizeof e->text];
+
+    (void)snprintf(state, sizeof state, "STATUS=%.*s", (int)strcspn(e->text, "\n"), e->text);
+    systemd_notify(state);
+}
+
 int systemd_take_socket(bool (*matches)(int fd, const char *address), const char *address)
 {
     for (size_t i = 0; i < passed_count; i++) {
@@ -156,13 +164,16 @@ int systemd_take_socket(bool (*matches)(int fd, const char *address), const char
     return -1;
 }
 
-void systemd_drop_sockets(void)
+void systemd_drop_sockets(bool (*matches)(int fd, const char *address), const char *address)
 {
-    while (passed_count > 0) {
-        int fd = passed[--passed_count].fd;
-        const char *name = passed[passed_count].name;
+    for (size_t i = passed_count; i-- > 0;) {
+        int fd = passed[i].fd;
+        const char *name = passed[i].name;
         char state[96];
 
+        if (matches != NULL && !matches(fd, address)) {
+            continue;
+        }
         log_line(LOG_INFO, "serve", "closing a socket from systemd that does not match listen");
         /* systemd closes its copy only later. The socket of a .socket unit is not ours to end. */
         if (slice_starts(slice_cstr(name), SLICE(NAME_PREFIX))) {
@@ -171,6 +182,7 @@ void systemd_drop_sockets(void)
             systemd_notify(state);
         }
         (void)os_close(fd);
+        passed[i] = passed[--passed_count];
     }
 }
 

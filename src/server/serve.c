@@ -542,6 +542,9 @@ int serve_run(const struct config *c, struct err *e)
     if (r == 0) {
         r = serve(&sv, c, e);
     }
+    if (r != 0) {
+        systemd_report_failure(e);
+    }
     watchdog_stop();
     spawner_stop(&sv.spawner);
     country_close(sv.capture_options.countries);

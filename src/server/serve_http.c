@@ -80,7 +80,9 @@ int serve_listen(struct http_server *server, const struct config *c, struct err 
     struct http_handover queries = find_handover(c, c->clickhouse_listen);
     char path[4200];
 
-    systemd_drop_sockets();
+    /* Other ports stay open until the new ones work, so a mistake refuses no request. */
+    systemd_drop_sockets(http_has_port_of, c->listen);
+    systemd_drop_sockets(http_has_port_of, c->clickhouse_listen);
     (void)snprintf(path, sizeof path, "%s/tallyman.sock", c->data);
     int r = http_listen_unix(server, path, e);
     if (r != 0) {
@@ -102,6 +104,9 @@ int serve_listen(struct http_server *server, const struct config *c, struct err 
             log_line(LOG_INFO, "serve", "ClickHouse clients can connect to %s (port %u)",
                      c->clickhouse_listen, port);
         }
+    }
+    if (r == 0) {
+        systemd_drop_sockets(NULL, NULL);
     }
     return r;
 }

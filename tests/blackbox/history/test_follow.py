@@ -592,6 +592,23 @@ def test_cli_follows_across_a_restart(make_server):
     assert after.stdout == ""
 
 
+@pytest.mark.costly
+def test_cli_retries_anew_after_each_idle_connection(make_server):
+    """Without that, the doubling pauses would exceed --retry."""
+    server = make_server()
+    process = follow_cli(server, "--retry", "30")
+    try:
+        for _ in range(18):
+            wait_for(lambda: server.metric("tallyman_history_followers") == 1 or process.poll() is not None)
+            server.stop()
+            server.start()
+        last = append(server, "one", event(1))["last_event_id"]
+        assert json.loads(process.stdout.readline())["event_id"] == last
+    finally:
+        process.kill()
+        process.communicate(timeout=30)
+
+
 def test_cli_says_where_to_go_on(make_server):
     server = make_server()
     last = append(server, "one", event(1))["last_event_id"]

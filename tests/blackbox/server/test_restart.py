@@ -154,6 +154,23 @@ def test_a_changed_address_replaces_the_stored_socket(service):
 
 
 @without_engine
+def test_an_occupied_port_is_reported_and_leaves_the_old_one_open(service):
+    server = service.start()
+    beacon = service.beacon()
+    server.stop()
+    waiting = service.send(beacon)
+    with socket.create_server(("127.0.0.1", 0)) as occupied:
+        port, server.port = server.port, occupied.getsockname()[1]
+        assert service.launch(server.command(), server.env).wait(60) == 1
+    while not (state := service.notifications.recv(4096)).startswith(b"STATUS="):
+        assert b"FDSTORE" not in state
+    assert b"already in use" in state
+    server.port = port
+    service.start()
+    assert status_of(waiting) == 200
+
+
+@without_engine
 def test_of_a_socket_unit_only_the_matching_socket_is_used(service):
     other = socket.create_server(("127.0.0.1", 0))
     service.stored = {"other": other, "api": socket.create_server(("127.0.0.1", service.server.port))}
