@@ -169,8 +169,6 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     assert "engine recover" in site.run("backup", site.place.with_name("second"), code=3)
     assert (site.place / "backup.json").read_text() == listing
     assert "erasure is incomplete" in site.run("event", "erase", site.name, "--distinct-id", "ann", "--yes", code=1)
-    assert site.request("POST", "user-erasures", {"user": "nobody"}).status == 202
-    assert "cannot wait for erasures" in site.run("wait", code=1)
 
     assert "no events are missing" in site.recover()
     site.expect(ann=10, bob=10, cy=10)
@@ -610,3 +608,21 @@ def test_a_backup_survives_transport_but_not_a_changed_part(site, make_server, w
     site.expect_healthy()
     next(copy.glob("tree-000003/engine/data/store/*/*/20*/data.bin")).unlink()
     assert tallyman("verify", "--backup", str(copy)).returncode == 3
+
+
+@pytest.mark.costly
+def test_wait_names_a_loss_that_blocks_a_repeated_erasure(site, workdir):
+    site.visit("ann")
+    site.stop()
+    shutil.copytree(site.server.data / "engine", workdir / "older", symlinks=True,
+                    ignore=shutil.ignore_patterns("*.sock"))
+    site.start()
+    site.visit("bob")
+    site.run("person", "erase", site.name, "ann", "--physical", "--yes")
+    site.stop()
+    shutil.rmtree(site.server.data / "engine")
+    (workdir / "older").rename(site.server.data / "engine")
+    site.start()
+    assert "cannot wait for erasures" in (message := site.run("wait", code=1)) and "lost events" in message
+    site.run("engine", "accept-loss", "--yes")
+    site.expect()
