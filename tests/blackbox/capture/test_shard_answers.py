@@ -63,7 +63,7 @@ MORE_QUERIES = [
     "SELECT count() FROM events a JOIN events b USING session_id JOIN events c ON c.event_id = b.event_id + 1",
     "SELECT a.event_id, b.event_id FROM events a ASOF JOIN events b ON a.event = b.event AND a.event_id > b.event_id "
     "ORDER BY ALL",
-    "SELECT * FROM (SELECT event_id FROM events ORDER BY 1 LIMIT 9) a PASTE JOIN numbers(9) b",
+    "SELECT * FROM (SELECT event_id FROM events ORDER BY 1 LIMIT 9) a PASTE JOIN numbers(9) b ORDER BY 1",
     "SELECT p.person_id, count() FROM persons p LEFT JOIN person_events e USING person_id GROUP BY 1 ORDER BY 1",
     "SELECT s.entry_path, count() FROM events e JOIN sessions s USING session_id GROUP BY 1 ORDER BY 1",
     "SELECT count() FROM events WHERE session_id IN (SELECT session_id FROM sessions WHERE duration > 600)",
