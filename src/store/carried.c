@@ -132,6 +132,8 @@ static int carry_keys(const char *path, const char *newer, struct carried *out, 
         (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);
         r = db_number(db,
                       "SELECT EXISTS(SELECT 1 FROM newer.suppressions)"
+                      " OR EXISTS(SELECT 1 FROM newer.page_groups)"
+                      " OR EXISTS(SELECT 1 FROM newer.report_exclusions)"
                       " OR EXISTS(SELECT 1 FROM newer.person_ids WHERE deleted_us > 0)",
                       0, more, e);
     }
@@ -201,6 +203,12 @@ static const char suppressions_sql[] =
     " min(n.below_revision, (SELECT value + 1 FROM main.meta WHERE name = "
     "'last_revision'))" SUPPRESSIONS " WHERE" IS_NEW SUPPRESSION_MERGE;
 
+/* A shared link from before the backup still works, and must not show what was hidden since. */
+#define CARRY_SETTING(table, column)                                               \
+    "REPLACE INTO main." table " SELECT p.id, n." column " FROM newer." table " n" \
+    " JOIN newer.projects q ON q.id = n.project"                                   \
+    " JOIN main.projects p ON p.name = q.name AND p.created_ms = q.created_ms WHERE " IS_LIVE
+
 static int carry_job(struct store_job *job, struct store *s, struct err *e)
 {
     static const char persons_sql[] =
@@ -214,6 +222,8 @@ static int carry_job(struct store_job *job, struct store *s, struct err *e)
         sql_each(db, "SELECT p.id, n.hash" NEW("= " SUPPRESSED_DELETION), NULL, delete_event, c, e);
 
     r = r != 0 ? r : sql_each(db, persons_sql, NULL, delete_person_id, c, e);
+    r = r != 0 ? r : db_exec(db, CARRY_SETTING("page_groups", "patterns"), e);
+    r = r != 0 ? r : db_exec(db, CARRY_SETTING("report_exclusions", "rules"), e);
     r = r != 0 ? r : db_exec(db, erasures_sql, e);
     c->out->ids = sqlite3_changes64(db);
     r = r != 0 ? r

@@ -249,6 +249,28 @@ def test_a_restore_undoes_erasures_from_a_given_time(shop, workdir):
 
 
 @pytest.mark.no_engine
+@pytest.mark.parametrize("field, value", [("page_groups", ["/reset/:key"]), ("exclude", {"paths": ["/admin"]})])
+def test_a_restore_keeps_what_reports_hide(make_server, workdir, field, value):
+    server, place = make_server(), workdir / "backup"
+    changed, cleared, other = (Client(server) for _ in range(3))
+
+    def change(client, to):
+        response = client.request("PATCH", f"/api/v1/projects/{client.name}", {field: to})
+        assert response.status == 200, response.json
+        return response.json.get(field)
+
+    stored = change(cleared, value)
+    server.cli("backup", str(place), "--keep", "2", check=0)
+    assert change(changed, value) == stored != change(cleared, type(value)())
+    change(Client(server), value)
+    server.cli("backup", str(place), check=0)
+    run("restore", place, "--number", 1, "--data", workdir / "restored", "--verify")
+    new = Client(make_server(name="restored"))
+    assert [new.request("GET", f"/api/v1/projects/{client.name}").json.get(field)
+            for client in (changed, cleared, other, new)] == [stored, stored, None, None]
+
+
+@pytest.mark.no_engine
 def test_a_restore_keeps_both_halves_of_a_key_rotation(make_server, workdir):
     client, place = Client(make_server()), workdir / "backup"
 
