@@ -65,8 +65,17 @@ endif
 BLAKE3_OBJ := $(patsubst %,$(B)/obj/blake3/%.o,$(BLAKE3_NAMES))
 BLAKE3_CFLAGS += -I$(BLAKE3_DIR)
 endif
+# llhttp likewise: Debian 13 has the library, and Debian 12 has the C source in node-llhttp.
+LLHTTP_DIR ?= /usr/share/llhttp
+LLHTTP_LIBS := $(shell pkg-config --libs libllhttp 2>/dev/null)
+LLHTTP_MISSING := llhttp was not found. Install libllhttp-dev or node-llhttp (scripts/setup build does), \
+                  or set LLHTTP_DIR to a folder with its C source and header
+ifeq ($(LLHTTP_LIBS),)
+LLHTTP_OBJ := $(patsubst %,$(B)/obj/llhttp/%.o,api http llhttp)
+LLHTTP_CFLAGS := -isystem $(LLHTTP_DIR) -isystem /usr/share/include/llhttp
+endif
 
-LIBS := $(BLAKE3_LIBS) -lcjose -lcrypto -lhttp_parser -lcurl -lpq -lsqlite3 -llz4 -lmaxminddb -lpsl -lcsv -lzip -lzstd -lbrotlidec -lz -ldl
+LIBS := $(BLAKE3_LIBS) $(LLHTTP_LIBS) -lcjose -lcrypto -lcurl -lpq -lsqlite3 -llz4 -lmaxminddb -lpsl -lcsv -lzip -lzstd -lbrotlidec -lz -ldl
 
 # One short line a step; VERBOSE=1 shows the commands.
 Q := $(if $(VERBOSE),,@)
@@ -88,7 +97,7 @@ libs_for = $(foreach l,$(call reverse,$(call upto,$(1),$(LAYERS))),$(if $(call l
 all: $(B)/tallyman $(B)/tallyman-engine $(B)/reference-tables
 
 define layer_rules
-$(B)/lib/$(1).a: $(call layer_obj,$(1)) $(if $(filter base,$(1)),$(BLAKE3_OBJ))
+$(B)/lib/$(1).a: $(call layer_obj,$(1)) $(if $(filter base,$(1)),$(BLAKE3_OBJ)) $(if $(filter http,$(1)),$(LLHTTP_OBJ))
 	@mkdir -p $$(@D)
 	@rm -f $$@
 	$$(call say,AR,$$@)
@@ -121,6 +130,11 @@ $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.S $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,AS,$@)
 	$(Q)$(CC) -c $< -o $@
+$(B)/obj/http/head.o: ALL_CFLAGS += $(LLHTTP_CFLAGS)
+$(B)/obj/llhttp/%.o: $(LLHTTP_DIR)/%.c $(B)/flags
+	@mkdir -p $(@D)
+	$(call say,CC,$@)
+	$(Q)$(CCACHE) $(CC) -std=c17 -w $(CFLAGS_$(V)) $(CFLAGS) $(LLHTTP_CFLAGS) -c $< -o $@
 
 $(B)/obj/tests/%.o: tests/%.c $(B)/flags
 	@mkdir -p $(@D)
@@ -131,6 +145,7 @@ $(B)/obj/tests/%.o: tests/%.c $(B)/flags
 RECORDED_FLAGS := $(CC) $(filter-out -Werror,$(ALL_CFLAGS))
 $(B)/flags: FORCE
 	$(if $(BLAKE3_LIBS)$(wildcard $(BLAKE3_DIR)/blake3.c),,$(error $(BLAKE3_MISSING)))
+	$(if $(LLHTTP_LIBS)$(wildcard $(LLHTTP_DIR)/llhttp.c),,$(error $(LLHTTP_MISSING)))
 	@mkdir -p $(@D)
 	@printf '%s\n' '$(RECORDED_FLAGS)' | cmp -s - $@ || printf '%s\n' '$(RECORDED_FLAGS)' >$@
 .PHONY: FORCE

@@ -1,12 +1,12 @@
 /* head: finding and checking a request head (RFC 9110, RFC 9112).
  *
- * libhttp-parser takes the head apart; Debian's build of it is lenient, so everything that two
+ * llhttp takes the head apart. Its versions differ in what they accept, so everything that two
  * implementations could read differently is refused here, before or after it:
  *
  *   - the end of the head is found by us, line by line: CR LF and nothing else ends a line, no line
  *     is folded, no control byte but TAB is anywhere (head_scan.c);
- *   - the method is read by us and the parser is always told "GET": its table of methods, and what
- *     it does for some of them (CONNECT, the ICE protocol of SOURCE), stay out of the way;
+ *   - method and version are read by us and the parser is always told "GET" and "HTTP/1.1": its
+ *     tables of both, and the other protocols that it knows (RTSP, ICE), stay out of the way;
  *   - method, target and version must fill the request line exactly, with one space between;
  *   - field names are tokens, so no white space before a colon;
  *   - one Host (needed in 1.1), one Content-Length of digits that fits 63 bits, one
@@ -17,12 +17,12 @@
  * Everything here is an answer to a client; nothing stops the server. */
 #include "http/head.h"
 
-#include <http_parser.h>
+#include <llhttp.h>
 
 #include "base/ensure.h"
 #include "base/text.h"
 
-/* ---- libhttp-parser ---- */
+/* ---- llhttp ---- */
 
 struct take {
     struct http_head *h;
@@ -30,7 +30,7 @@ struct take {
     struct slice target;
 };
 
-static int take_target(http_parser *parser, const char *at, size_t n)
+static int take_target(llhttp_t *parser, const char *at, size_t n)
 {
     struct take *t = parser->data;
 
@@ -38,7 +38,7 @@ static int take_target(http_parser *parser, const char *at, size_t n)
     return 0;
 }
 
-static int take_name(http_parser *parser, const char *at, size_t n)
+static int take_name(llhttp_t *parser, const char *at, size_t n)
 {
     struct take *t = parser->data;
 
@@ -48,7 +48,7 @@ static int take_name(http_parser *parser, const char *at, size_t n)
     return 0;
 }
 
-static int take_value(http_parser *parser, const char *at, size_t n)
+static int take_value(llhttp_t *parser, const char *at, size_t n)
 {
     struct take *t = parser->data;
 
@@ -60,31 +60,30 @@ static int take_value(http_parser *parser, const char *at, size_t n)
     return 0;
 }
 
-static int take_end(http_parser *parser)
+static int take_end(llhttp_t *parser)
 {
-    parser->upgrade = 0;
-    return 0;
+    (void)parser;
+    return HPE_PAUSED;
 }
 
-/* Lets the parser split everything behind the method. */
-static int split(struct take *t, http_parser *parser, const char *p, size_t n)
+/* Lets the parser split what stands between the method and the version, and what follows them. */
+static bool split(struct take *t, struct slice target, struct slice fields)
 {
-    static const struct http_parser_settings settings = {
+    static const llhttp_settings_t settings = {
         .on_url = take_target,
         .on_header_field = take_name,
         .on_header_value = take_value,
         .on_headers_complete = take_end,
     };
-    enum http_errno code;
+    llhttp_t parser;
 
-    http_parser_init(parser, HTTP_REQUEST);
-    parser->data = t;
-    ensure(http_parser_execute(parser, &settings, "GET", 3) == 3);
-    if (http_parser_execute(parser, &settings, p, n) == n && HTTP_PARSER_ERRNO(parser) == HPE_OK) {
-        return 0;
-    }
-    code = HTTP_PARSER_ERRNO(parser);
-    return code == HPE_INVALID_TRANSFER_ENCODING ? ERR_NOT_IMPLEMENTED : ERR_BAD_REQUEST;
+    llhttp_init(&parser, HTTP_REQUEST, &settings);
+    llhttp_set_lenient_transfer_encoding(&parser, 1); /* check_fields is stricter */
+    parser.data = t;
+    return llhttp_execute(&parser, "GET", 3) == HPE_OK &&
+           llhttp_execute(&parser, target.ptr, target.len) == HPE_OK &&
+           llhttp_execute(&parser, "HTTP/1.1", HTTP_VERSION_BYTES) == HPE_OK &&
+           llhttp_execute(&parser, fields.ptr, fields.len) == HPE_PAUSED;
 }
 
 /* ---- the request line ---- */
@@ -337,7 +336,6 @@ int http_head_parse(struct http_head *h, struct http_field *fields, unsigned fie
                     const struct http_head_limits *limits, char *p, size_t n)
 {
     struct take t = {.h = h, .cap = fields_cap};
-    http_parser parser;
     const char *line_end = memchr(p, '\r', n);
     size_t line;
     size_t method = 0;
@@ -356,21 +354,23 @@ int http_head_parse(struct http_head *h, struct http_field *fields, unsigned fie
     if (slice_eq(h->method, SLICE("CONNECT"))) {
         return ERR_NOT_IMPLEMENTED;
     }
-    if (!lower_names(p, n, line + 2)) {
+    if (line < method + 3 + HTTP_VERSION_BYTES || !lower_names(p, n, line + 2)) {
         return ERR_BAD_REQUEST;
     }
-    got = split(&t, &parser, p + method, n - method);
-    if (got != 0) {
-        return got;
-    }
-    /* One space on each side of the target, and a version behind it: no more, no less. */
-    if (t.target.len == 0 || method + 1 + t.target.len + 1 + HTTP_VERSION_BYTES != line) {
+    /* One space on each side of the target, and a version behind it: no more, no less. Of the
+     * protocol's name only the H is compared, because clients may rely on sending `Http/1.1`. */
+    const char *version = line_end - HTTP_VERSION_BYTES;
+    struct slice spaced = slice_of(p + method, line - HTTP_VERSION_BYTES - method);
+    unsigned major = (unsigned)(version[5] - '0'), minor = (unsigned)(version[7] - '0');
+
+    if (version[-1] != ' ' || version[0] != 'H' || major > 9 || version[6] != '.' || minor > 9 ||
+        !split(&t, spaced, slice_of(line_end, n - line)) || t.target.len + 2 != spaced.len) {
         return ERR_BAD_REQUEST;
     }
-    if (parser.http_major != 1 || parser.http_minor > 1) {
+    if (major != 1 || minor > 1) {
         return ERR_VERSION_NOT_SUPPORTED;
     }
-    h->version_minor = parser.http_minor;
+    h->version_minor = minor;
     got = check_fields(h);
     return got != 0 ? got : check_target(h, t.target, limits);
 }

@@ -35,9 +35,9 @@
 
 #define EVENTS_PER_TURN     512
 #define TICK_MS             1000u
-#define QUIET_MS            1000u       /* without a request for so long: the answer has arrived */
-#define SIGNAL_RECORD_BYTES 128         /* sizeof struct signalfd_siginfo */
-#define HEAD_BYTES_CAP      (64u << 10) /* libhttp-parser itself refuses heads over 80 KiB */
+#define QUIET_MS            1000u /* without a request for so long: the answer has arrived */
+#define SIGNAL_RECORD_BYTES 128   /* sizeof struct signalfd_siginfo */
+#define HEAD_BYTES_CAP      (64u << 10)
 
 const struct http_limits http_limits_default = {
     .connections_max = 1024,

@@ -49,8 +49,9 @@ def probe_binary(tmp_path_factory):
     SANITIZED = any(flag.startswith("-fsanitize") for flag in flags)
     out = str(tmp_path_factory.mktemp("probe") / "probe")
     archives = [os.path.join(build, "lib", name + ".a") for name in ("http", "json", "os", "base")]
+    llhttp = subprocess.run(["pkg-config", "--libs", "libllhttp"], capture_output=True, text=True).stdout.split()
     subprocess.run(flags + ["-o", out, os.path.join(ROOT, "tests/http/probe.c")] + archives +
-                   ["-pthread", "-lhttp_parser", "-lcrypto"], cwd=ROOT, check=True)
+                   ["-pthread", *llhttp, "-lcrypto"], cwd=ROOT, check=True)
     return out
 
 
