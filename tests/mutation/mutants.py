@@ -828,7 +828,7 @@ MUTANTS = [
     ("reader-self-test-ignored", "a reader without a row policy is used",
      [("src/events/clickhouse/readers/reader_check.c", "(tables >> i & 1) != 0", "(tables >> i & 1) != 0 && i == 0")], ["readers"]),
     ("reader-reads-tables", "a query reads erased rows from the table behind a view",
-     [("src/api/api_query_external.c", " && gate_tables(tree, views, reason)", "")], ["readers"]),
+     [("src/api/query/api_query_external.c", " && gate_tables(tree, views, reason)", "")], ["readers"]),
     ("copy-compares-only-counts", "a copy with other contents is reported as equal",
      [("src/events/clickhouse/clickhouse_copy.c", " && a->checksum == b->checksum", "")], ["clickhouse copy"]),
     ("insert-without-quorum", "an event leaves the queue while one replica has it",

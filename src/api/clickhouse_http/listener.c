@@ -5,9 +5,9 @@
 
 #include <stdio.h>
 
-#include "api/api_query.h"
 #include "api/clickhouse_http/encode.h"
 #include "api/clickhouse_http/request.h"
+#include "api/query/api_query.h"
 #include "base/base64.h"
 #include "events/ingest/decode.h"
 #include "events/query/code.h"

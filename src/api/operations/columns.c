@@ -1,6 +1,6 @@
 /* Listing, adding and removing a project's property columns. */
 #include "api/api.h"
-#include "api/api_query.h"
+#include "api/query/api_query.h"
 #include "events/query/loop.h"
 #include "events/query/property_sql.h"
 #include "events/query_table/query_table.h"

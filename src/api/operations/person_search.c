@@ -1,6 +1,6 @@
 /* Searches persons by part of an id, email or name. This runs in ClickHouse, because it reads every
  * profile of the project. */
-#include "api/operations/analysis.h"
+#include "api/reports/analysis.h"
 #include "events/clickhouse/statement.h"
 
 /* A user who has only sent events has no stored person, and is found only by the whole id. */

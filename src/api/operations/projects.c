@@ -9,8 +9,8 @@
 #include <stdio.h>
 #include <sys/stat.h>
 
-#include "api/operations/analysis.h"
 #include "api/operations/status.h"
+#include "api/reports/analysis.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "events/clickhouse/clickhouse.h"

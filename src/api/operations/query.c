@@ -12,7 +12,7 @@
  * The thread comes back by http_post_job and is joined by the loop. manage_end joins what is left;
  * what those posted is then taken by http_free, when their clients have gone. Nothing here is
  * durable; everything is an answer. */
-#include "api/api_query.h"
+#include "api/query/api_query.h"
 
 #include <stdlib.h>
 

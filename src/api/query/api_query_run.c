@@ -10,7 +10,7 @@
 #include <stdio.h>
 #include <sys/param.h>
 
-#include "api/api_query.h"
+#include "api/query/api_query.h"
 #include "base/ensure.h"
 #include "base/spreadsheet.h"
 #include "events/engine/engine_protocol.h"

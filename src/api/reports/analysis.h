@@ -6,8 +6,8 @@
 #ifndef API_OPERATIONS_ANALYSIS_H
 #define API_OPERATIONS_ANALYSIS_H
 
-#include "api/api_query.h"
-#include "api/operations/filter.h"
+#include "api/query/api_query.h"
+#include "api/reports/filter.h"
 #include "events/schema/sql_file.h"
 
 #define ANALYSIS_DAYS_MAX   3660

@@ -1,6 +1,6 @@
 /* A query on an external ClickHouse. It runs as the project's reader (readers.h), after the
  * same rewrites and the same gate that the embedded engine applies in its own process. */
-#include "api/api_query.h"
+#include "api/query/api_query.h"
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/readers.h"
 #include "events/clickhouse/script.h"

@@ -2,7 +2,7 @@
  *
  * Each is written for the events and, if the session table has all the properties that it names,
  * again for that table. */
-#include "api/operations/analysis.h"
+#include "api/reports/analysis.h"
 
 #include <stdio.h>
 
@@ -11,7 +11,7 @@
 #include "events/query_table/session_table.h"
 #include "events/schema/derived.h"
 
-SQL_FILE(analyses_sql, "src/api/operations/analyses.sql");
+SQL_FILE(analyses_sql, "src/api/reports/analyses.sql");
 
 #define STEPS_MAX               10
 #define TREND_INTERVALS_MAX     1000

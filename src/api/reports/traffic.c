@@ -1,9 +1,9 @@
 /* The traffic report. traffic.sql has its statement. */
-#include "api/operations/analysis.h"
+#include "api/reports/analysis.h"
 
 #include "events/schema/derived.h"
 
-SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
+SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
 
 #define INTERVALS_MAX 1000
 #define COST          4 /* times that of a trend */

@@ -2,7 +2,7 @@
  * statement on the events gives the same result, and is run after any failure but a limit. */
 #include <stdio.h>
 
-#include "api/api_query.h"
+#include "api/query/api_query.h"
 #include "base/log.h"
 #include "events/clickhouse/script.h"
 #include "events/query/session_sql.h"

@@ -1,6 +1,6 @@
 /* A project's page groups as the SQL function page_group. Each pattern is one replacement, which
  * ClickHouse runs once for each distinct page. A mark keeps later patterns from matching again. */
-#include "api/operations/analysis.h"
+#include "api/reports/analysis.h"
 
 #include "events/clickhouse/statement.h"
 

@@ -2,7 +2,7 @@
  * query hurries them and briefly waits for them, so that its result does not show the delay. */
 #include <string.h>
 
-#include "api/api_query.h"
+#include "api/query/api_query.h"
 #include "os/os.h"
 #include "store/sql.h"
 #include "worker/job.h"

@@ -1,5 +1,5 @@
 /* ClickHouse does all the arithmetic of time zones; this file only bounds the period. */
-#include "api/operations/analysis.h"
+#include "api/reports/analysis.h"
 
 #include <stdio.h>
 
@@ -7,7 +7,7 @@
 #include "events/schema/derived.h"
 #include "os/os.h"
 
-SQL_FILE(analysis_sql, "src/api/operations/analysis.sql");
+SQL_FILE(analysis_sql, "src/api/reports/analysis.sql");
 
 #define DAY_S  86400
 #define DAY_MS 86400000

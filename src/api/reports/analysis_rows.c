@@ -1,5 +1,5 @@
 /* The response of a trend, a funnel or a retention table, from the rows of its statement. */
-#include "api/operations/analysis.h"
+#include "api/reports/analysis.h"
 
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
  * TabSeparated field, and an array as an SQL literal. */
 #include <stdio.h>
 
-#include "api/api_query.h"
+#include "api/query/api_query.h"
 #include "events/schema/sql.h"
 
 #define NAME_BYTES_MAX 100

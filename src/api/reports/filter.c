@@ -1,5 +1,5 @@
 /* Filters become SQL in which every value is an escaped literal. */
-#include "api/operations/filter.h"
+#include "api/reports/filter.h"
 
 #include "events/clickhouse/statement.h"
 #include "events/schema/sql.h"
