@@ -35,7 +35,7 @@
 #include "backup/data_loss.h"
 #include "base/ensure.h"
 #include "cluster/membership.h"
-#include "events/guard/inventory.h"
+#include "events/parts/inventory.h"
 #include "files/upload/upload.h"
 #include "history/journal/cut.h"
 #include "history/journal/epoch.h"

@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "backup/backup.h"
-#include "events/guard/inventory.h"
+#include "events/parts/inventory.h"
 #include "files/ledger/ledger.h"
 #include "files/package/given_up.h"
 #include "store/lineage.h"

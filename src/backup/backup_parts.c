@@ -1,7 +1,7 @@
 /* backup_parts: the contents of the embedded engine's parts. A restore fills the other tables
  * again, so only events_v2 counts. */
 #include "backup/backup.h"
-#include "events/guard/inventory.h"
+#include "events/parts/inventory.h"
 #include "events/schema/events_schema.h"
 #include "store/queue/delivered.h"
 

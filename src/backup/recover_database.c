@@ -3,7 +3,7 @@
 #include "backup/recover_database.h"
 
 #include "events/clickhouse/statement.h"
-#include "events/guard/project_recovery.h"
+#include "events/recovery/project_recovery.h"
 #include "store/verify/verify_internal.h"
 
 #define INSERT_BYTES (128u << 10)

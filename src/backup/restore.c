@@ -24,7 +24,7 @@
 #include "backup/backup.h"
 #include "backup/carry.h"
 #include "base/ensure.h"
-#include "events/guard/inventory.h"
+#include "events/parts/inventory.h"
 #include "history/journal/epoch.h"
 #include "os/os.h"
 #include "os/owner.h"

@@ -13,7 +13,7 @@
 #include "cli/command.h"
 #include "cli/verbs.h"
 #include "events/clickhouse/statement.h"
-#include "events/guard/guard.h"
+#include "events/parts/guard.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"

@@ -5,7 +5,7 @@
 #include "cli/recover_project.h"
 #include "cli/verbs.h"
 #include "config/config.h"
-#include "events/guard/inventory.h"
+#include "events/parts/inventory.h"
 #include "store/queue/delivered.h"
 #include "json/read.h"
 #include "json/writer.h"

@@ -2,7 +2,7 @@
 #ifndef CLI_VERIFY_ENGINE_H
 #define CLI_VERIFY_ENGINE_H
 
-#include "events/guard/inventory.h"
+#include "events/parts/inventory.h"
 #include "store/queue/delivered.h"
 
 struct engine_report {

@@ -9,13 +9,13 @@
 #include "events/cleanup/cleanup.h"
 #include "events/cleanup/deleter.h"
 #include "events/clickhouse/readers/readers.h"
-#include "events/guard/guard.h"
 #include "events/ingest/capture.h"
 #include "events/mutations/mutation_sender.h"
+#include "events/parts/guard.h"
 #include "events/persons/person_sender.h"
-#include "events/query_table/query_table.h"
 #include "events/reconcile/reconcile.h"
 #include "events/shards/shard_job.h"
+#include "events/table/query_table.h"
 #include "pipeline/watch.h"
 
 #define SECOND      UINT64_C(1000)

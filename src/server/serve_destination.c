@@ -4,7 +4,7 @@
 #include "server/serve_destination.h"
 
 #include "events/clickhouse/clickhouse_copy.h"
-#include "events/guard/inventory.h"
+#include "events/parts/inventory.h"
 #include "os/file.h"
 #include "store/node_state.h"
 #include "store/paused.h"

@@ -1,8 +1,8 @@
 /* The files that describe the engine's parts: no checksum entry leads out of its part, and an
  * inventory survives being written and read again. */
 #include "base/ensure.h"
-#include "events/guard/inventory.h"
-#include "events/guard/part_check.h"
+#include "events/parts/inventory.h"
+#include "events/parts/part_check.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -250,7 +250,7 @@ VERDICT = "src/events/clickhouse/clickhouse_verdict.c"
 SINK = "src/events/clickhouse/clickhouse.c"
 SEND = "src/events/delivery/runner_send.c"
 ENCODE = "src/events/clickhouse/clickhouse_encode.c"
-MIGRATION = "src/events/query_table/migration.c"
+MIGRATION = "src/events/table/migration.c"
 SCHEMA = "src/events/schema/events_schema.h"
 VIEWS = "src/events/schema/views.h"
 BOOT = "src/events/engine/boot.c"
@@ -834,7 +834,7 @@ MUTANTS = [
     ("insert-without-quorum", "an event leaves the queue while one replica has it",
      [("src/events/clickhouse/clickhouse.c", "&insert_quorum=auto", "")], ["replicas"]),
     ("sessions-miss-corrections", "a report reads stored sessions whose events were corrected since",
-     [("src/events/query_table/session_table.c", "    put_stale_ranges(&ranges, plan);", "    put_stale_ranges(&ranges, &(struct session_plan){0});")], ["session table"]),
+     [("src/events/table/sessions/session_table.c", "    put_stale_ranges(&ranges, plan);", "    put_stale_ranges(&ranges, &(struct session_plan){0});")], ["session table"]),
     ("engine-no-isolation", "a project sees the events of all",
      [("src/events/engine/files.c", "<filter>project = getSetting('log_comment')</filter>", "<filter>1</filter>"),
       (VIEWS, " AND project = getSetting('log_comment')", "")],
@@ -1401,7 +1401,7 @@ MUTANTS = [
      [("src/events/reconcile/causes.c", "deletions.latest > p->before.deletion", "deletions.latest > 0")],
      ["reconciliation"]),
     ("removal-of-the-last-copy", "an event that nobody named goes together with its second copy",
-     [("src/events/query_table/query_table_job.sql", 'WHERE time != kept', 'WHERE 1')],
+     [("src/events/table/query_table_job.sql", 'WHERE time != kept', 'WHERE 1')],
      ["second copy"]),
     ("removal-in-any-table", "a staging copy deletes production's events",
      [("src/events/clickhouse/script.c", 'return s->connection->adopted;', 'return true;')],
@@ -1416,7 +1416,7 @@ MUTANTS = [
      [("src/store/queue/erase.c", 'head->revision == match->remote.revision', 'true')],
      ["outdated row"]),
     ("removal-of-detached-parts", "a migration drops a detached month",
-     [("src/events/query_table/migration.c", 'return parts == DETACHED_NONE;', 'return true;')],
+     [("src/events/table/migration.c", 'return parts == DETACHED_NONE;', 'return true;')],
      ["detached month"]),
     ("removal-in-doubt", "abandoned events are deleted without a decision",
      [("src/events/reconcile/deleted_projects.c", '(certain || p->decision == DECISION_DELETE)', 'true')],
@@ -1446,7 +1446,7 @@ MUTANTS = [
     ("migration-during-a-backup", "a backup has one table's parts and the other's definition",
      [(MIGRATION, "else if (lock < 0)", "else if (false)")], ["migration"]),
     ("migration-hides-a-loss", "the new table replaces one that has lost events",
-     [("src/events/guard/guard.c", "r == 0 && g->lost_events", "false")], ["migration"]),
+     [("src/events/parts/guard.c", "r == 0 && g->lost_events", "false")], ["migration"]),
     ("migration-keeps-erased-rows", "a physical erasure leaves the user in the new table",
      [("src/events/cleanup/erasure_purge.c", "{EVENT_TABLES, NULL}", "{EVENTS_TABLE, NULL}")], ["migration"]),
     ("reserve-never-released", "no project can be deleted on a disk that something else filled",
@@ -1654,13 +1654,13 @@ MUTANTS = [
     ("recovery-across-a-restore", "a backup with other events in the same blocks counts as complete",
      [("src/backup/recover.c", "s->same_blocks = shared == 1;", "s->same_blocks = true;")], ["engine damage"]),
     ("recovery-of-deleted-projects", "a recovery gives a deleted project's events to a new one of its name",
-     [("src/events/guard/guard_repair.c", "created_ms, 0)", "0, 0)")], ["engine damage"]),
+     [("src/events/parts/guard_repair.c", "created_ms, 0)", "0, 0)")], ["engine damage"]),
     ("new-part-clears-a-loss", "a new part with a lost one's name is taken for that part",
-     [("src/events/guard/inventory.c", " && part_fingerprint(v->data, p) == loss->fingerprint", "")], ["reused name"]),
+     [("src/events/parts/inventory.c", " && part_fingerprint(v->data, p) == loss->fingerprint", "")], ["reused name"]),
     ("new-part-is-a-source", "a broken part is deleted because a new one has its name",
-     [("src/events/guard/inventory.c", "(!inserted || other->level < p->level)", "true")], ["reused name"]),
+     [("src/events/parts/inventory.c", "(!inserted || other->level < p->level)", "true")], ["reused name"]),
     ("recovery-drops-a-new-part", "a recovery drops a new part that has the name of a lost one",
-     [("src/events/guard/guard_repair.c", "return same_table && ", "return ")], ["engine damage"]),
+     [("src/events/parts/guard_repair.c", "return same_table && ", "return ")], ["engine damage"]),
     ("checksums-of-the-first-block", "blocks have checksums of other bytes",
      [("src/history/journal/index/index_summary_write.c", "crc32c(0, p + i, len);", "crc32c(0, p, len);")],
      ["rebuild"]),

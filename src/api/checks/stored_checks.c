@@ -3,7 +3,7 @@
 #include "api/checks/checks.h"
 
 #include "base/thread.h"
-#include "events/guard/guard.h"
+#include "events/parts/guard.h"
 #include "files/package/delivery_index.h"
 #include "files/package/delivery_reader.h"
 #include "files/package/kept_copies.h"

@@ -7,7 +7,7 @@
 #include <zlib.h>
 
 #include "api/clickhouse_http/native.h"
-#include "events/guard/city_hash.h"
+#include "events/parts/city_hash.h"
 
 #define PIECE_BYTES    (1u << 20)
 #define CHECKSUM_BYTES 16u

@@ -3,7 +3,7 @@
 #include "api/query/api_query.h"
 #include "events/query/loop.h"
 #include "events/query/property_sql.h"
-#include "events/query_table/query_table.h"
+#include "events/table/query_table.h"
 #include "store/projects/chosen_columns.h"
 #include "store/sql.h"
 #include "worker/job.h"

@@ -6,7 +6,7 @@
  * requests it. */
 #include "api/operations/mutations.h"
 #include "events/clickhouse/statement.h"
-#include "events/guard/guard.h"
+#include "events/parts/guard.h"
 #include "events/persons/person_rules.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"

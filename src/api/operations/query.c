@@ -20,7 +20,7 @@
 #include "base/thread.h"
 #include "events/clickhouse/script.h"
 #include "events/query/gate.h"
-#include "events/query_table/query_table.h"
+#include "events/table/query_table.h"
 #include "os/os.h"
 
 #define NAME(sym, name, clickhouse, type) name,

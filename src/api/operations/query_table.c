@@ -1,5 +1,5 @@
 /* Showing, rebuilding and verifying the property columns and sessions of events_v2. */
-#include "events/query_table/query_table.h"
+#include "events/table/query_table.h"
 
 #include "api/api.h"
 #include "worker/job.h"

@@ -13,7 +13,7 @@
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "cluster/node.h"
-#include "events/guard/guard.h"
+#include "events/parts/guard.h"
 #include "files/package/delivery.h"
 #include "history/journal/seal/seal.h"
 #include "os/os.h"

@@ -7,8 +7,8 @@
 #include "events/query/gate.h"
 #include "events/query/loop.h"
 #include "events/query/shard_sql.h"
-#include "events/query_table/query_table.h"
 #include "events/schema/views.h"
+#include "events/table/query_table.h"
 #include "os/os.h"
 
 #define TREE_BYTES_MAX  (16u << 20)

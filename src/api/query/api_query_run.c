@@ -14,7 +14,7 @@
 #include "base/ensure.h"
 #include "base/spreadsheet.h"
 #include "events/engine/engine_protocol.h"
-#include "events/guard/guard.h"
+#include "events/parts/guard.h"
 #include "events/query/code.h"
 #include "net/net.h"
 #include "os/os.h"

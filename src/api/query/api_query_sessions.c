@@ -6,9 +6,9 @@
 #include "base/log.h"
 #include "events/clickhouse/script.h"
 #include "events/query/session_sql.h"
-#include "events/query_table/session_table.h"
 #include "events/schema/derived.h"
 #include "events/schema/property_schema.h"
+#include "events/table/sessions/session_table.h"
 #include "os/os.h"
 
 /* A report reads all persons up to this many events for each thread and millisecond of its time

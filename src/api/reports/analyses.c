@@ -8,8 +8,8 @@
 
 #include "base/ensure.h"
 #include "events/clickhouse/statement.h"
-#include "events/query_table/session_table.h"
 #include "events/schema/derived.h"
+#include "events/table/sessions/session_table.h"
 
 SQL_FILE(analyses_sql, "src/api/reports/analyses.sql");
 

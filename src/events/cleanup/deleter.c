@@ -10,8 +10,8 @@
 #include <sys/param.h>
 
 #include "base/ensure.h"
-#include "events/query_table/query_table_internal.h"
-#include "events/query_table/session_table.h"
+#include "events/table/query_table_internal.h"
+#include "events/table/sessions/session_table.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 

@@ -2,7 +2,7 @@
 #ifndef CLEANUP_DELETER_H
 #define CLEANUP_DELETER_H
 
-#include "events/query_table/removal.h"
+#include "events/table/removal.h"
 #include "worker/job.h"
 
 struct deletion {

@@ -3,10 +3,10 @@
  * docs/internals/engine-guard.md explains why that is safe. */
 #include "events/cleanup/cleanup.h"
 #include "events/clickhouse/reconcile_request.h"
-#include "events/guard/guard.h"
-#include "events/query_table/query_table.h"
-#include "events/query_table/removal.h"
+#include "events/parts/guard.h"
 #include "events/schema/property_schema.h"
+#include "events/table/query_table.h"
+#include "events/table/removal.h"
 #include "os/os.h"
 
 #define POLL_MS 500

@@ -7,10 +7,10 @@
 
 #include "events/cleanup/deleter.h"
 #include "events/engine/cold.h"
-#include "events/guard/guard.h"
-#include "events/guard/parts.h"
-#include "events/query_table/session_table.h"
+#include "events/parts/guard.h"
+#include "events/parts/parts.h"
 #include "events/schema/persons_schema.h"
+#include "events/table/sessions/session_table.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/tree.h"

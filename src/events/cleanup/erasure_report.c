@@ -6,8 +6,8 @@
 
 #include "base/timefmt.h"
 #include "events/engine/cold.h"
-#include "events/guard/parts.h"
-#include "events/query_table/query_table_internal.h"
+#include "events/parts/parts.h"
+#include "events/table/query_table_internal.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "store/backup_record.h"

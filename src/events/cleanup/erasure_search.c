@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "events/guard/guard.h"
+#include "events/parts/guard.h"
 #include "events/schema/persons_schema.h"
 
 #define POSTHOG_ID_CHARS 200 /* as in ingest/posthog_fields.h */

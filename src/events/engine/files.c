@@ -62,7 +62,7 @@ static const char config_xml[] =
     "<cleanup_delay_period>3</cleanup_delay_period>\n"
     "<max_cleanup_delay_period>3</max_cleanup_delay_period>\n"
     "<cleanup_delay_period_random_add>1</cleanup_delay_period_random_add>\n"
-    /* Empty parts tell a deletion from a loss (clickhouse/guard/parts.h). The server reports broken
+    /* Empty parts tell a deletion from a loss (events/parts/parts.h). The server reports broken
      * parts, and needs a running engine to repair them. */
     "<remove_empty_parts>0</remove_empty_parts>\n"
     "<max_suspicious_broken_parts>1000000</max_suspicious_broken_parts>\n"

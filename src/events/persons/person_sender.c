@@ -10,7 +10,7 @@
 #include "base/backoff.h"
 #include "base/problem.h"
 #include "base/timefmt.h"
-#include "events/guard/guard.h"
+#include "events/parts/guard.h"
 #include "events/schema/persons_schema.h"
 #include "os/os.h"
 #include "store/persons/persons.h"

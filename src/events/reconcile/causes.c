@@ -3,11 +3,11 @@
 #include <stdlib.h>
 #include <sys/param.h>
 
-#include "events/guard/guard.h"
-#include "events/guard/part_check.h"
-#include "events/guard/parts.h"
-#include "events/query_table/removal.h"
+#include "events/parts/guard.h"
+#include "events/parts/part_check.h"
+#include "events/parts/parts.h"
 #include "events/reconcile/pass.h"
+#include "events/table/removal.h"
 #include "os/os.h"
 
 #define MUTATION_FILE "mutation_"

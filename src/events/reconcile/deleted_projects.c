@@ -1,9 +1,9 @@
 /* Finds the rows of deleted projects, and deletes them again if they are certain to be theirs. */
 #include "base/log.h"
 #include "events/cleanup/deleter.h"
-#include "events/query_table/session_table.h"
 #include "events/reconcile/pass.h"
 #include "events/schema/persons_schema.h"
+#include "events/table/sessions/session_table.h"
 
 static const struct problem_kind unadopted = REVIEW_KIND(adoption_remedy);
 static const struct problem_kind uncertain = REVIEW_KIND(decision_remedy);

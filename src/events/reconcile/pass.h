@@ -4,7 +4,7 @@
 
 #include "base/problem.h"
 #include "events/clickhouse/reconcile_request.h"
-#include "events/query_table/query_table_internal.h"
+#include "events/table/query_table_internal.h"
 #include "store/queue/delivered.h"
 #include "store/sql.h"
 

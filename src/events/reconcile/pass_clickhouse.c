@@ -1,7 +1,7 @@
 /* Sends the statements of pass_clickhouse.sql. */
-#include "events/query_table/removal.h"
 #include "events/reconcile/pass.h"
 #include "events/schema/persons_schema.h"
+#include "events/table/removal.h"
 #include "store/queue/suppression.h"
 
 SQL_FILE(pass_clickhouse_sql, "src/events/reconcile/pass_clickhouse.sql");

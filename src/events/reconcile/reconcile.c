@@ -4,10 +4,10 @@
 #include <sys/param.h>
 
 #include "base/ensure.h"
-#include "events/guard/guard.h"
-#include "events/query_table/session_table.h"
+#include "events/parts/guard.h"
 #include "events/reconcile/pass.h"
 #include "events/reconcile/reconcile.h"
+#include "events/table/sessions/session_table.h"
 #include "os/os.h"
 #include "store/paused.h"
 

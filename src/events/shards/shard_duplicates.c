@@ -2,8 +2,8 @@
  * ClickHouse, but accepts them while that fails. On one shard, the table then keeps one copy. Here,
  * the events since the restore are compared with those of all shards once they are delivered. The
  * meta value shards_compared is the last event ID that was. */
-#include "events/query_table/query_table_internal.h"
 #include "events/shards/shard_job.h"
+#include "events/table/query_table_internal.h"
 #include "store/restored.h"
 
 SQL_FILE(shard_duplicates_sql, "src/events/shards/shard_duplicates.sql");

@@ -1,0 +1,423 @@
+/* Building and repairing the session table. Parts are inserted before the state that covers them,
+ * and marked as stale before they are deleted, so every statement leaves correct answers. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/param.h>
+
+#include "base/log.h"
+#include "events/clickhouse/shard_views.h"
+#include "events/schema/views.h"
+#include "events/table/sessions/session_plan.h"
+#include "os/os.h"
+#include "json/field.h"
+
+#define ENV_EAGER   "TALLYMAN_SESSIONS_EAGER" /* for tests: stores every event at once */
+#define ROWS_MIN    10000u /* fewer events are quick to read, and not worth an insert */
+#define ROWS_MAX    "250000"
+#define SLICE_ROWS  "10000" /* a repair replaces about this many events for each change */
+#define QUIET_MS    "3000"
+#define VALUE_BYTES 512
+#define START_MS    200u
+#define ROUND_ROWS  2000u /* new events that start a round */
+#define ROUND_REST  20u   /* times as long as the search for a project took */
+
+struct build {
+    struct script *s;
+    struct session_plan plan;
+    char checked[NUMBER_BYTES], version[NUMBER_BYTES];
+    char partition[64]; /* its ID */
+};
+
+static uint64_t rows_min(void)
+{
+    return getenv(ENV_EAGER) != NULL ? 1 : ROWS_MIN;
+}
+
+static bool run(struct build *b, const char *sql, const struct sql_value *more)
+{
+    b->plan.lacks_condition_cache = table_of(b->s)->sessions.lacks_condition_cache;
+    session_plan_put(&b->s->sql, &b->plan, sql, more);
+    return script_send(b->s);
+}
+
+/* The deleter waits for these statements. */
+static void insert(struct build *b, const char *sql, const char *range, const struct buf *starts)
+{
+    struct query_table *t = table_of(b->s);
+
+    if (script_lock(b->s, &t->copying)) {
+        run(b, sql,
+            SQL_VALUES({"version", .sql = b->version}, {"checked", .sql = b->checked},
+                       {"block", .sql = NUMBER_TEXT(t->signs.last_block)}, {"range", .sql = range},
+                       {"slice starts", "", starts}));
+        script_unlock(&t->copying);
+    }
+}
+
+/* `repaired` is a condition for the parts that have just been replaced. */
+static void save_state(struct build *b, const char *repaired)
+{
+    insert(b, "{{insert state}}", repaired, NULL);
+    memcpy(b->plan.last_version, b->version, sizeof b->version);
+    number_text(b->version, strtoll(b->version, NULL, 10) + 1);
+}
+
+/* Stores the next events from *from_ms on that meet the condition, unless they are fewer than
+ * `least`. */
+static bool store_stretch(struct build *b, const char *condition, uint64_t *from_ms, uint64_t least,
+                          const char *quiet_ms)
+{
+    char range[256], later[VALUE_BYTES];
+    int n = snprintf(range, sizeof range,
+                     "%s AND received_at >= fromUnixTimestamp64Milli(toInt64(%llu))", condition,
+                     (unsigned long long)*from_ms);
+
+    run(b, "{{next stretch}}",
+        SQL_VALUES({"range", .sql = range}, {"rows max", .sql = ROWS_MAX},
+                   {"slice rows", .sql = SLICE_ROWS}, {"quiet ms", .sql = quiet_ms}));
+    uint64_t end_ms = (uint64_t)script_column(b->s, "end_ms");
+    if (!script_text(b->s, "later_starts", later, sizeof later) ||
+        later[strspn(later, "0123456789,")] != '\0' || (uint64_t)script_column(b->s, "n") < least) {
+        return false;
+    }
+    struct buf starts = {0};
+    buf_printf(&starts, ",%llu%s", (unsigned long long)*from_ms, later);
+    session_plan_put_starts(&starts, &b->plan);
+    (void)snprintf(range + n, sizeof range - (size_t)n,
+                   " AND received_at < fromUnixTimestamp64Milli(toInt64(%llu))",
+                   (unsigned long long)end_ms);
+    insert(b, "{{insert parts}}", range, &starts);
+    buf_free(&starts);
+    *from_ms = end_ms;
+    return !b->s->failed;
+}
+
+/* Advances b->partition to the result of `sql`. False at the end. */
+static bool next_partition(struct build *b, const char *sql, const struct buf *scope)
+{
+    char *id = b->partition;
+
+    run(b, sql, SQL_VALUES({"partition", .sql = b->partition}, {"scope", "1", scope}));
+    if ((!script_text(b->s, "value", id, sizeof b->partition) && b->s->output.len != 0) ||
+        id[strspn(id, "0123456789abcdef-")] != '\0') {
+        script_fail(b->s, "the session table has an unexpected partition");
+    }
+    return !b->s->failed && id[0] != '\0';
+}
+
+static void run_on_partition(struct build *b, const char *sql)
+{
+    run(b, sql, SQL_VALUES({"partition", .sql = b->partition}));
+}
+
+static bool is_replicated(const struct script *s)
+{
+    return s->replicated || table_of(s)->replicated;
+}
+
+/* A crash can leave it behind, with rows that must go. A user who may not drop it never made it. */
+static void drop_repair_table(struct build *b)
+{
+    if (!b->s->failed && !run(b, "{{drop repair table}}", NULL)) {
+        (void)script_allow(b->s, CODE_ACCESS_DENIED);
+    }
+}
+
+static void delete_in_partition(struct build *b)
+{
+    struct query_table *t = table_of(b->s);
+
+    if (is_replicated(b->s)) {
+        /* ClickHouse waits for the active replicas, and then names the others. Until one of those
+         * has caught up, its count of parts is wrong, so no report reads them. */
+        run_on_partition(b, "{{delete on replicas}}");
+        (void)script_allow(b->s, CODE_UNFINISHED);
+    } else if (script_lock(b->s, &t->copying)) { /* or a deleted project's rows could return */
+        run_on_partition(b, "{{create repair table}}");
+        run_on_partition(b, "{{fill repair table}}");
+        run_on_partition(b, "{{delete in repair table}}");
+        run_on_partition(b, "{{replace from repair table}}");
+        drop_repair_table(b);
+        script_unlock(&t->copying);
+    }
+}
+
+static void repair(struct build *b, const char *project)
+{
+    struct buf repaired = {0};
+    uint64_t from_ms = 0;
+
+    save_state(b, "0");
+    (*session_repairs(table_of(b->s), project))++;
+    if (!is_replicated(b->s)) {
+        drop_repair_table(b);
+    }
+    while (next_partition(b, "{{next partition to repair}}", NULL)) {
+        delete_in_partition(b);
+    }
+    if (b->plan.hours[0] == '\0') {
+        return;
+    }
+    while (store_stretch(b, "{{in a stale range}}", &from_ms, 1, "0")) {
+    }
+    session_plan_put(&repaired, &b->plan, "{{stale}}", NULL);
+    b->plan.hours[0] = b->plan.slices[0] = '\0';
+    save_state(b, script_embed(b->s, &repaired));
+    buf_free(&repaired);
+}
+
+/* Every insert that began before b->checked has ended, so the plan takes account of it. */
+static void begin(struct build *b, const char *project, const struct buf *unwanted)
+{
+    struct script *s = b->s;
+
+    int64_t now_ms = script_count(s, "SELECT toUnixTimestamp64Milli(now64(3)) AS n");
+    query_table_await_inserts(s);
+    session_plan_read(s, &b->plan, project, NULL, unwanted);
+    number_text(b->checked, now_ms);
+    number_text(b->version, MAX(now_ms, strtoll(b->plan.last_version, NULL, 10) + 1));
+}
+
+/* True if it has changed something. */
+static bool update_project(struct script *s, const char *project, const struct buf *unwanted,
+                           bool extend)
+{
+    struct build b = {.s = s};
+
+    begin(&b, project, unwanted);
+    uint64_t until_ms = strtoull(b.plan.until, NULL, 10);
+    bool changed = !s->failed;
+    if (changed && !b.plan.intact) {
+        log_line(LOG_WARN, "query-table",
+                 "the session table has lost rows or is from another version or a later time, "
+                 "and is rebuilt");
+        session_table_clear(s);
+    } else if (changed && b.plan.needs_repair) {
+        repair(&b, project);
+    } else if (extend && store_stretch(&b, "received_at <= now64(3)", &until_ms, rows_min(),
+                                       rows_min() == 1 ? "0" : QUIET_MS)) {
+        number_text(b.plan.until, (int64_t)until_ms);
+        save_state(&b, "0");
+    } else {
+        changed = false;
+    }
+    buf_free(&b.plan.project);
+    return changed && !s->failed;
+}
+
+/* Advances `project` to the first result of `sql`. False at the end. */
+static bool next_project(struct script *s, const char *sql, const struct buf *scope,
+                         char project[PROJECT_NAME_MAX + 1])
+{
+    struct build b = {.s = s};
+
+    statement_put_string(&b.plan.project, slice_cstr(project));
+    run(&b, sql,
+        SQL_VALUES({"rows min", .sql = NUMBER_TEXT(rows_min())},
+                   {"local", .sql = LOCAL_ROWS(s->target->embedded)},
+                   {"block", .sql = NUMBER_TEXT(table_of(s)->sessions.done_block)},
+                   {"scope", "1", scope}));
+    buf_free(&b.plan.project);
+    /* Only rows inserted by hand can have a longer name. They are passed over. */
+    struct slice name =
+        s->output.len != 0 ? json_raw_or_empty(buf_slice(&s->output), "value") : SLICE("");
+    bool whole = name.len <= PROJECT_NAME_MAX;
+    (void)snprintf(project, PROJECT_NAME_MAX + 1, "%.*s%s",
+                   whole ? (int)name.len : PROJECT_NAME_MAX - 1, name.ptr, whole ? "" : "\x7f");
+    return !s->failed && project[0] != '\0';
+}
+
+static bool find_table(struct script *s)
+{
+    return script_count(s, "SELECT count() AS n FROM system.tables WHERE database = "
+                           "'" EVENTS_DATABASE "' AND name = '" SESSIONS_TABLE "'") != 0;
+}
+
+void session_table_clear(struct script *s)
+{
+    struct query_table *t = table_of(s);
+
+    t->sessions.clearings++;
+    t->events.changed = true;
+    t->sessions.done_block = 0;
+    if (find_table(s)) {
+        drop_repair_table(&(struct build){.s = s});
+        script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
+                      " SETTINGS max_table_size_to_drop = 0");
+    }
+}
+
+void session_table_drop_projects(struct script *s, const struct buf *scope)
+{
+    struct build b = {.s = s};
+
+    drop_repair_table(&b);
+    while (next_partition(&b, "{{next partition to drop}}", scope)) {
+        run_on_partition(&b, "{{drop partition}}");
+    }
+}
+
+static void create(struct script *s)
+{
+    bool embedded = s->target->embedded;
+
+    derived_put_line(&s->sql,
+                     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." SESSIONS_TABLE
+                     " {{session table}}",
+                     embedded);
+    (void)script_send(s);
+    buf_printf(&s->sql, "CREATE VIEW IF NOT EXISTS " PROPERTY_DATABASE "." SESSION_PARTS_VIEW " %s",
+               embedded ? "DEFINER = viewer SQL SECURITY DEFINER " : "");
+    derived_put_line(&s->sql, "AS {{stored parts}}", embedded);
+    table_of(s)->sessions.exists = script_send(s);
+    shard_views_update(s);
+}
+
+static void repair_projects(struct script *s, const struct buf *scope, const struct buf *unwanted)
+{
+    char project[PROJECT_NAME_MAX + 1] = "";
+
+    while (next_project(s, "{{next stored project}}", scope, project)) {
+        (void)update_project(s, project, unwanted, false);
+    }
+}
+
+static bool round_is_due(const struct query_table *t)
+{
+    const struct session_work *w = &t->sessions;
+    uint64_t rows = t->signs.rows;
+    uint64_t difference = rows > w->rows_seen ? rows - w->rows_seen : w->rows_seen - rows;
+
+    /* A report needs the table on every shard. With replicas, `clickhouse ddl` has it. */
+    if (!w->exists) {
+        return (rows >= rows_min() || t->target->shard != 0) && !t->needs_cluster;
+    }
+    if (rows_min() == 1) {
+        return true;
+    }
+    return t->events.changed ||
+           (difference >= ROUND_ROWS && os_clock_mono_ns() >= w->next_round_ns);
+}
+
+bool session_table_update(struct script *s, bool has_view)
+{
+    struct query_table *t = table_of(s);
+    struct session_work *w = &t->sessions;
+
+    if (w->exists && !s->failed && atomic_exchange(&w->doubted, false)) {
+        repair_projects(s, NULL, NULL);
+    }
+    if (w->suspect) {
+        log_line(LOG_WARN, "query-table", "the session table may be damaged, and is rebuilt");
+        session_table_clear(s);
+        w->suspect = s->failed;
+    }
+    if (!w->in_round && (round_is_due(t) || (w->exists && !has_view))) {
+        /* Reports read the events meanwhile, and the disk's own problem is in the status. */
+        if (s->failed || hold_of(s->target, USE_SPACE) != HOLD_NONE) {
+            return false;
+        }
+        if (!w->exists || !has_view) {
+            create(s);
+        }
+        w->in_round = true;
+        t->events.changed = w->has_project = false;
+        w->project[0] = '\0';
+        w->rows_seen = t->signs.rows;
+        w->round_block = t->signs.last_block;
+    }
+    while (w->in_round && !s->failed) {
+        uint64_t start_ns = os_clock_mono_ns();
+
+        if (!w->has_project) {
+            w->in_round = w->has_project = next_project(s, "{{next project}}", NULL, w->project);
+            w->next_round_ns = start_ns + (os_clock_mono_ns() - start_ns) * ROUND_REST;
+        } else if (update_project(s, w->project, NULL,
+                                  hold_of(s->target, USE_SPACE) == HOLD_NONE)) {
+            return true;
+        } else {
+            w->has_project = false;
+            w->rows_seen = 0; /* its last events may not have settled yet */
+        }
+    }
+    w->in_round = false;
+    if (s->failed) {
+        t->events.changed = true;
+    } else if (!t->events.changed) {
+        w->done_block = w->round_block;
+    }
+    return t->events.changed && w->exists;
+}
+
+static void repair_shard(struct script *s, const struct buf *scope, bool expired)
+{
+    struct query_table *t = table_of(s);
+
+    if (!t->events.sorted) {
+        session_table_clear(s);
+    } else if (find_table(s)) {
+        t->requests++;
+        bool locked = script_lock(s, &t->maintenance);
+        t->requests--;
+        s->timeout_ms = SCRIPT_SLOW_MS;
+        repair_projects(s, scope, expired ? scope : NULL);
+        if (!expired && is_replicated(s)) {
+            run(&(struct build){.s = s}, "{{confirm on replicas}}", NULL);
+        }
+        s->timeout_ms = 0;
+        t->events.changed = true;
+        if (locked) {
+            script_unlock(&t->maintenance);
+        }
+    }
+}
+
+int session_table_repair(struct job *job, const struct buf *scope, bool expired, struct err *e)
+{
+    struct script *s = job->clickhouse;
+
+    /* Just after a start, a table in time order would pass for unsorted, and lose all sessions. */
+    for (const struct query_table *t = table_of(s); t != NULL; t = t->next) {
+        if (t->enabled && !t->looked && !t->events.sorted) {
+            return job_waits(job, START_MS, "the query table is starting");
+        }
+    }
+    FOR_EACH_SHARD (s, !s->failed) {
+        repair_shard(s, scope, expired);
+    }
+    return script_error(s, "cannot update the session table: ", e);
+}
+
+bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure)
+{
+    const char *statement = measure == SESSION_COUNT ? "{{count}}" : "{{checksum}}";
+    char project[PROJECT_NAME_MAX + 1];
+    struct build b = {.s = s};
+    struct buf projects = {0};
+    bool differs = false;
+
+    if (table_of(s)->sessions.exists) {
+        run(&b, measure == SESSION_COUNT ? "{{projects to count}}" : "{{projects to verify}}",
+            SQL_VALUES({"scope", .text = scope},
+                       {"local", .sql = LOCAL_ROWS(s->target->embedded)}));
+        script_take_output(s, &projects);
+    }
+    for (struct slice rows = buf_slice(&projects), row;
+         !differs && !s->failed && statement_next_row(&rows, &row);) {
+        if (!json_member_text(row, SLICE("project"), project, sizeof project)) {
+            continue; /* only rows inserted by hand can have such a name */
+        }
+        session_plan_read(s, &b.plan, project, NULL, NULL);
+        run(&b, statement,
+            SQL_VALUES({"rows", .sql = "(SELECT * {{own parts}} AND NOT {{stale}})"},
+                       {"size", .sql = "sum(part_size)"}, {"counted rows", .sql = "{{rows}}"}));
+        int64_t stored = script_column(s, "n");
+        run(&b, statement,
+            SQL_VALUES({"rows", .sql = "({{event parts}})"}, {"range", .sql = "NOT {{stale}}"},
+                       {"size", .sql = "count()"}, {"counted rows", .sql = "{{current events}}"}));
+        differs = !s->failed && (!b.plan.intact || stored != script_column(s, "n"));
+    }
+    buf_free(&b.plan.project);
+    buf_free(&projects);
+    return differs;
+}
