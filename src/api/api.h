@@ -3,7 +3,7 @@
 #define API_API_H
 
 #include "api/call.h"
-#include "store/queue/mutation.h"
+#include "store/mutations/mutation.h"
 #include "store/queue/queue.h"
 
 /* Completes *route, whose m and op are set, and returns the HTTP route that refers to it. */

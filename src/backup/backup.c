@@ -40,7 +40,7 @@
 #include "history/journal/cut.h"
 #include "history/journal/epoch.h"
 #include "os/os.h"
-#include "store/copy.h"
+#include "store/restore/copy.h"
 #include "store/store.h"
 #include "term/output.h"
 #include "term/pause.h"

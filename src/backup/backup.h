@@ -13,8 +13,8 @@
 
 #include "backup/backup_list.h"
 #include "client/client.h"
-#include "store/carried.h"
-#include "store/restored.h"
+#include "store/restore/carried.h"
+#include "store/restore/restored.h"
 #include "term/progress.h"
 
 #define BACKUP_ROOT_MAX 4096

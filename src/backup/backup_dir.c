@@ -21,7 +21,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
-#include "store/node_state.h"
+#include "store/replication/node_state.h"
 #include "term/output.h"
 
 #define LIST_TEMP   BACKUP_LIST ".tmp"

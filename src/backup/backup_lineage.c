@@ -11,7 +11,7 @@
 #include "events/parts/inventory.h"
 #include "files/ledger/ledger.h"
 #include "files/package/given_up.h"
-#include "store/lineage.h"
+#include "store/restore/lineage.h"
 #include "store/store.h"
 #include "term/output.h"
 

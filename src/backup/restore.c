@@ -28,9 +28,9 @@
 #include "history/journal/epoch.h"
 #include "os/os.h"
 #include "os/owner.h"
-#include "store/backup_record.h"
 #include "store/paused.h"
-#include "store/restored.h"
+#include "store/restore/backup_record.h"
+#include "store/restore/restored.h"
 
 #define PIECE_BYTES (1u << 20)
 

@@ -8,7 +8,7 @@
 #include "base/backoff.h"
 #include "cli/backup_location.h"
 #include "os/os.h"
-#include "store/backup_record.h"
+#include "store/restore/backup_record.h"
 #include "term/output.h"
 #include "term/pause.h"
 #include "json/writer.h"

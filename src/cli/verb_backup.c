@@ -7,7 +7,7 @@
 #include "config/config.h"
 #include "os/os.h"
 #include "os/owner.h"
-#include "store/backup_record.h"
+#include "store/restore/backup_record.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "json/field.h"

@@ -6,7 +6,7 @@
 #include <pthread.h>
 
 #include "cluster/shared_log.h"
-#include "store/replica.h"
+#include "store/replication/replica.h"
 
 #define QUEUE_NAME_BYTES 80
 

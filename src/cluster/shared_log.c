@@ -6,7 +6,7 @@
 
 #include "cluster/shared_log_sql.h"
 #include "history/journal/scan.h"
-#include "store/node_state.h"
+#include "store/replication/node_state.h"
 
 #define FORMAT          1
 #define FORMAT_ERASED   2 /* entries may hold blanks */

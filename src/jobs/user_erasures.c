@@ -19,8 +19,8 @@
 #include "jobs/jobs.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
+#include "store/replication/takeover.h"
 #include "store/shrink.h"
-#include "store/takeover.h"
 
 #define POLL_MS    100u
 #define SLOW_MS    1000u /* between polls of ClickHouse, and while something is in the way */

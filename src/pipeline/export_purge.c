@@ -7,8 +7,8 @@
 #include "pipeline/secrets.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
-#include "store/projects/review.h"
-#include "store/takeover.h"
+#include "store/replication/takeover.h"
+#include "store/restore/review.h"
 
 #define AGAIN    1
 #define SLICE_NS UINT64_C(5000000000) /* then other deletions get a turn */

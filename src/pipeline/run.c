@@ -13,7 +13,7 @@
 #include "pipeline/secrets.h"
 #include "pipeline/webhook.h"
 #include "store/paused.h"
-#include "store/takeover.h"
+#include "store/replication/takeover.h"
 
 #define WAIT_MS          1000
 #define PAUSED_WAIT_MS   3600000 /* whatever ends a pause wakes the thread */

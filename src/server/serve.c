@@ -37,8 +37,8 @@
 #include "server/serve_sandbox.h"
 #include "server/watchdog.h"
 #include "store/disk_reserve.h"
+#include "store/mutations/mutation.h"
 #include "store/projects/cookieless.h"
-#include "store/queue/mutation.h"
 #include "term/version.h"
 
 #define REPLAYS_MAX      64

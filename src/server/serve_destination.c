@@ -6,8 +6,8 @@
 #include "events/clickhouse/clickhouse_copy.h"
 #include "events/parts/inventory.h"
 #include "os/file.h"
-#include "store/node_state.h"
 #include "store/paused.h"
+#include "store/replication/node_state.h"
 
 int engine_holds_events(const char *data, struct err *e)
 {

@@ -9,7 +9,7 @@
 #include "pipeline/secrets.h"
 #include "server/serve_internal.h"
 #include "store/disk_reserve.h"
-#include "store/takeover.h"
+#include "store/replication/takeover.h"
 
 #define CHECK_MS 500
 

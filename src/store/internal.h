@@ -14,9 +14,9 @@
 #include "store/queue/queue.h"
 #include "store/queue/receipts.h"
 #include "store/refusals.h"
+#include "store/replication/turn_log.h"
 #include "store/shrink.h"
 #include "store/store.h"
-#include "store/turn_log.h"
 
 /* IDs from ?1 to ?2. Unless ?3 is NULL, it has a byte for each ID from ?4 on: 1 if wanted. */
 #define IN_RUN(id) \

@@ -3,7 +3,7 @@
 #include "api/operations/erase_cursor.h"
 #include "base/buf.h"
 #include "base/ensure.h"
-#include "store/queue/erase.h"
+#include "store/mutations/erase.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

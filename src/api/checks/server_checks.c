@@ -13,10 +13,10 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "os/text_file.h"
-#include "store/backup_record.h"
-#include "store/carried.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"
+#include "store/restore/backup_record.h"
+#include "store/restore/carried.h"
 #include "worker/job.h"
 
 #define LOW_DISK_BYTES_MAX (UINT64_C(5) << 30)

@@ -5,8 +5,8 @@
 #include "events/clickhouse/reconcile_request.h"
 #include "events/parts/guard.h"
 #include "events/recovery/project_recovery.h"
-#include "store/projects/review.h"
 #include "store/queue/delivered.h"
+#include "store/restore/review.h"
 #include "worker/job.h"
 
 #define COMPLETE_BYTES_MAX (4u << 20)

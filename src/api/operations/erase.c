@@ -3,15 +3,15 @@
  * Each phase searches for a group of distinct ids at once. Events only move from the queue and the
  * outbox into ClickHouse, so searching ClickHouse last misses none. Starting over is always safe,
  * because deleted events are skipped and the person, which lists the ids, is deleted last. */
-#include "store/queue/erase.h"
+#include "store/mutations/erase.h"
 
 #include "api/operations/erase_cursor.h"
 #include "api/operations/mutations.h"
 #include "api/operations/persons.h"
 #include "events/cleanup/erasure_search.h"
 #include "os/os.h"
-#include "store/queue/suppression.h"
-#include "store/queue/user_erasure.h"
+#include "store/mutations/suppression.h"
+#include "store/mutations/user_erasure.h"
 #include "worker/job.h"
 
 #define SLICE_NS UINT64_C(5000000)

@@ -5,7 +5,7 @@
 #include "api/operations/persons.h"
 #include "events/cleanup/erasure_search.h"
 #include "events/ingest/identity.h"
-#include "store/queue/user_erasure.h"
+#include "store/mutations/user_erasure.h"
 #include "worker/job.h"
 
 #define NAMED_IDS_MAX 100

@@ -9,7 +9,7 @@
 #include "events/ingest/identity.h"
 #include "events/mutations/mutation_row.h"
 #include "store/queue/receipts_prune.h"
-#include "store/restored.h"
+#include "store/restore/restored.h"
 
 struct event_call {
     struct uuid uuid;

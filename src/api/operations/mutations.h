@@ -3,7 +3,7 @@
 #define API_OPERATIONS_MUTATIONS_H
 
 #include "api/call.h"
-#include "store/queue/mutation.h"
+#include "store/mutations/mutation.h"
 
 #define REASON_FIELD(...)                                                                        \
     FIELD(TEXT, "reason", "Kept in the audit permanently; leave personal data out", .max = 1000, \

@@ -27,9 +27,9 @@
 #include "store/projects/exclusions.h"
 #include "store/projects/page_groups.h"
 #include "store/projects/project_deletion.h"
-#include "store/projects/review.h"
 #include "store/projects/time_zone.h"
 #include "store/refusals.h"
+#include "store/restore/review.h"
 #include "worker/job.h"
 
 #define ZONE_FILES "/usr/share/zoneinfo/"

@@ -9,7 +9,7 @@
 
 #include "base/base64.h"
 #include "events/ingest/resubmit.h"
-#include "store/queue/erase.h"
+#include "store/mutations/erase.h"
 #include "store/queue/rejected.h"
 #include "store/sql.h"
 

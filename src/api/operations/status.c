@@ -17,10 +17,10 @@
 #include "files/package/delivery.h"
 #include "history/journal/seal/seal.h"
 #include "os/os.h"
-#include "store/backup_record.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/delivered.h"
+#include "store/restore/backup_record.h"
 #include "store/sql.h"
 #include "worker/job.h"
 

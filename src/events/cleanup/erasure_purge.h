@@ -3,7 +3,7 @@
 #ifndef CLEANUP_ERASURE_PURGE_H
 #define CLEANUP_ERASURE_PURGE_H
 
-#include "store/queue/user_erasure.h"
+#include "store/mutations/user_erasure.h"
 #include "store/shard_layout.h"
 #include "worker/job.h"
 

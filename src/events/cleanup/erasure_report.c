@@ -10,9 +10,9 @@
 #include "events/table/query_table_internal.h"
 #include "os/file.h"
 #include "os/os.h"
-#include "store/backup_record.h"
-#include "store/projects/review.h"
-#include "store/takeover.h"
+#include "store/replication/takeover.h"
+#include "store/restore/backup_record.h"
+#include "store/restore/review.h"
 #include "json/writer.h"
 
 #define UNCOUNTED (-1)

@@ -3,7 +3,7 @@
 #define CLEANUP_ERASURE_REPORT_H
 
 #include "events/clickhouse/clickhouse.h"
-#include "store/queue/user_erasure.h"
+#include "store/mutations/user_erasure.h"
 
 struct erasure_report {
     const struct user_erasure *erasure;

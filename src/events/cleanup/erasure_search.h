@@ -3,7 +3,7 @@
 #define CLEANUP_ERASURE_SEARCH_H
 
 #include "events/clickhouse/script.h"
-#include "store/queue/erase.h"
+#include "store/mutations/erase.h"
 
 /* Sets the id, and the shorter form that the PostHog API stores for a long one. */
 void erasure_set_id(struct erase_ids *ids, struct slice text);

@@ -6,7 +6,7 @@
 #include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/script.h"
 #include "store/projects/project_deletion.h"
-#include "store/projects/review.h"
+#include "store/restore/review.h"
 
 static const struct problem_kind name_reused = {
     .code = "project_id_reused",

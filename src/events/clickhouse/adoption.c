@@ -6,9 +6,9 @@
 
 #include "events/clickhouse/clickhouse.h"
 #include "os/file.h"
-#include "store/node_state.h"
-#include "store/projects/review.h"
 #include "store/queue/delivered.h"
+#include "store/replication/node_state.h"
+#include "store/restore/review.h"
 
 int adoption_open(const struct clickhouse_options *target, struct sqlite3 *db, struct err *e)
 {

@@ -17,7 +17,7 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/fixed_settings.h"
 #include "events/schema/property_schema.h"
-#include "store/takeover.h"
+#include "store/replication/takeover.h"
 
 #define CONNECT_MS 5000
 #define SEND_MS    110000

@@ -23,8 +23,8 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "os/file.h"
 #include "os/os.h"
-#include "store/node_state.h"
 #include "store/paused.h"
+#include "store/replication/node_state.h"
 #include "store/shard_layout.h"
 #include "json/field.h"
 

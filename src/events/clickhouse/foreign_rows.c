@@ -6,8 +6,8 @@
 
 #include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
-#include "store/projects/review.h"
-#include "store/restored.h"
+#include "store/restore/restored.h"
+#include "store/restore/review.h"
 #include "store/sql.h"
 
 /* Counts the project's rows that meet the condition or, with `gaps`, whose event ids a restore has

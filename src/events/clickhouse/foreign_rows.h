@@ -20,7 +20,7 @@ int foreign_rows_count(const struct foreign_search *search, int64_t *count,
                        struct err *e) MUST_CHECK;
 
 enum row_owner {
-    OWNER_UNKNOWN, /* the project has no witness (store/projects/review.h), or no rows */
+    OWNER_UNKNOWN, /* the project has no witness (store/restore/review.h), or no rows */
     OWNER_SAME,
     OWNER_LATER /* the project was deleted after the backup, and another one took its name */
 };

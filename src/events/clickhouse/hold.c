@@ -3,7 +3,7 @@
 
 #include "store/disk_reserve.h"
 #include "store/paused.h"
-#include "store/takeover.h"
+#include "store/replication/takeover.h"
 
 enum hold hold_of(const struct clickhouse_options *target, unsigned use)
 {

@@ -5,7 +5,7 @@
 #include "events/clickhouse/script.h"
 #include "events/ingest/internal.h"
 #include "events/schema/events_schema.h"
-#include "store/restored.h"
+#include "store/restore/restored.h"
 
 #define PAGE_ROWS     100000
 #define ROW_BYTES_MAX 100

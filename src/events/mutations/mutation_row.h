@@ -4,7 +4,7 @@
 #define SINK_MUTATION_ROW_H
 
 #include "base/buf.h"
-#include "store/queue/mutation.h"
+#include "store/mutations/mutation.h"
 
 /* The value that a column of `current` has after the correction, which may be empty for none. */
 struct slice mutation_row_corrected(struct slice current, struct slice correction,

@@ -5,7 +5,7 @@
 #include "events/parts/guard.h"
 #include "events/parts/inventory.h"
 #include "events/table/query_table_internal.h"
-#include "store/projects/review.h"
+#include "store/restore/review.h"
 
 /* An SQL condition on `projects`: events from before it, with its name, are a deleted project's. */
 #define PROJECT_ID_WAS_USED                                                         \

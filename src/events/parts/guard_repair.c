@@ -11,8 +11,8 @@
 #include "events/table/removal.h"
 #include "events/table/sessions/session_table.h"
 #include "os/os.h"
+#include "store/mutations/suppression.h"
 #include "store/projects/project_deletion.h"
-#include "store/queue/suppression.h"
 #include "store/sql.h"
 
 #define DELETIONS RECOVERY_DATABASE ".deletions"

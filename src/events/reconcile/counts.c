@@ -8,7 +8,7 @@
 #include "base/ensure.h"
 #include "events/reconcile/pass.h"
 #include "os/os.h"
-#include "store/restored.h"
+#include "store/restore/restored.h"
 
 #define WINDOW_DAYS     31
 #define PAGE_PROJECTS   200

@@ -2,7 +2,7 @@
 #include "events/reconcile/pass.h"
 #include "events/schema/persons_schema.h"
 #include "events/table/removal.h"
-#include "store/queue/suppression.h"
+#include "store/mutations/suppression.h"
 
 SQL_FILE(pass_clickhouse_sql, "src/events/reconcile/pass_clickhouse.sql");
 

@@ -1,7 +1,7 @@
 /* Runs the statements of pass_sqlite.sql, and turns their rows into input for ClickHouse. */
 #include "events/reconcile/pass.h"
-#include "store/projects/review.h"
-#include "store/queue/suppression.h"
+#include "store/mutations/suppression.h"
+#include "store/restore/review.h"
 
 SQL_FILE(pass_sqlite_sql, "src/events/reconcile/pass_sqlite.sql");
 

@@ -5,8 +5,8 @@
 
 #include "base/ensure.h"
 #include "events/reconcile/pass.h"
+#include "store/mutations/user_erasure.h"
 #include "store/projects/event_retention.h"
-#include "store/queue/user_erasure.h"
 
 #define PAGE_ROWS  800 /* they fit in one statement twice */
 #define FOUND_ROWS 5000

@@ -12,9 +12,9 @@
 #include "events/parts/guard_internal.h"
 #include "events/schema/persons_schema.h"
 #include "events/schema/property_schema.h"
+#include "store/mutations/suppression.h"
 #include "store/projects/event_retention.h"
 #include "store/projects/project_deletion.h"
-#include "store/queue/suppression.h"
 #include "json/read.h"
 
 #define PAGE_ROWS        4000 /* their UUIDs fit in one statement */

@@ -4,7 +4,7 @@
  * meta value shards_compared is the last event ID that was. */
 #include "events/shards/shard_job.h"
 #include "events/table/query_table_internal.h"
-#include "store/restored.h"
+#include "store/restore/restored.h"
 
 SQL_FILE(shard_duplicates_sql, "src/events/shards/shard_duplicates.sql");
 

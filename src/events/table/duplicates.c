@@ -5,7 +5,7 @@
 #include "events/table/sessions/session_table.h"
 #include "os/os.h"
 #include "store/queue/delivered.h"
-#include "store/restored.h"
+#include "store/restore/restored.h"
 #include "json/field.h"
 
 #define AUDIT_REST 50u /* times as long as an audit took */

@@ -4,7 +4,7 @@
 #include "base/timefmt.h"
 #include "os/os.h"
 #include "store/internal.h"
-#include "store/projects/review.h"
+#include "store/restore/review.h"
 
 #define RUNS_KEPT 1000
 #define COLUMNS                                                                           \

@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "os/os.h"
-#include "store/projects/review.h"
+#include "store/restore/review.h"
 
 #define SELECT_PIPELINE                                                                           \
     "SELECT l.id, project, version, l.created_ms, grant_key, source_key, attempts,"               \

@@ -2,9 +2,9 @@
 #include "store/projects/cookieless.h"
 
 #include "os/os.h"
-#include "store/node_state.h"
 #include "store/projects/control.h"
 #include "store/refusals.h"
+#include "store/replication/node_state.h"
 #include "store/sql.h"
 
 #define DAY_MS  INT64_C(86400000)

@@ -4,7 +4,7 @@
 #include "os/os.h"
 #include "store/projects/control.h"
 #include "store/projects/project_deletion.h"
-#include "store/projects/review.h"
+#include "store/restore/review.h"
 
 // clang-format off
 /* In these fragments ?1 is the present time. */

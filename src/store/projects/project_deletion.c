@@ -6,9 +6,9 @@
 
 #include "os/os.h"
 #include "store/internal.h"
-#include "store/node_state.h"
-#include "store/projects/review.h"
 #include "store/queue/rejected.h"
+#include "store/replication/node_state.h"
+#include "store/restore/review.h"
 #include "store/sql.h"
 
 #define SLICE_LIMIT " LIMIT 500"

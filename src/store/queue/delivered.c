@@ -6,8 +6,8 @@
 
 #include "os/file.h"
 #include "store/internal.h"
+#include "store/mutations/mutation.h"
 #include "store/persons/persons.h"
-#include "store/queue/mutation.h"
 #include "store/sql.h"
 #include "store/verify/verify_internal.h"
 

@@ -27,7 +27,7 @@
 #include "base/thread.h"
 #include "os/os.h"
 #include "store/db.h"
-#include "store/node_state.h"
+#include "store/replication/node_state.h"
 #include "store/schema.h"
 #include "store/verify/verify_internal.h"
 

@@ -3,8 +3,8 @@
 #ifndef STORE_VERIFY_ERASURES_H
 #define STORE_VERIFY_ERASURES_H
 
-#include "store/queue/suppression.h"
-#include "store/queue/user_erasure.h"
+#include "store/mutations/suppression.h"
+#include "store/mutations/user_erasure.h"
 
 _Static_assert(ERASURE_DONE == 9, "VERIFY_USER_ERASURES has the number of the last step");
 

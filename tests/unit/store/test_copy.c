@@ -11,8 +11,8 @@
 
 #include "base/log.h"
 #include "os/os.h"
-#include "store/copy.h"
 #include "store/db.h"
+#include "store/restore/copy.h"
 #include "tests/lib/os_vfs.h"
 #include "tests/lib/store_scenarios.h"
 

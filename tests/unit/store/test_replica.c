@@ -1,6 +1,6 @@
 /* A store with a log in memory, and a replica that applies the log. SEED chooses the run. */
 /* test-marks: integration */
-#include "store/replica.h"
+#include "store/replication/replica.h"
 #include "tests/unit/store/failing_vfs.h"
 #include "tests/unit/store/store_kit.h"
 

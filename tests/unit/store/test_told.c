@@ -9,8 +9,8 @@
 
 #include "base/log.h"
 #include "os/os.h"
-#include "store/copy.h"
 #include "store/paused.h"
+#include "store/restore/copy.h"
 #include "store/verify/verify.h"
 #include "tests/lib/told.h"
 

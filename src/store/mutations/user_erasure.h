@@ -6,9 +6,9 @@
 #ifndef STORE_USER_ERASURE_H
 #define STORE_USER_ERASURE_H
 
+#include "store/mutations/erase.h"
 #include "store/persons/persons.h"
 #include "store/projects/control.h"
-#include "store/queue/erase.h"
 
 #define USER_ERASURES_OPEN_MAX 1000 /* of a project */
 #define ERASURE_REASON_MAX     1000

@@ -1,5 +1,5 @@
 /* The table suppressions. */
-#include "store/queue/suppression.h"
+#include "store/mutations/suppression.h"
 
 #include "os/os.h"
 

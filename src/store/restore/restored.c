@@ -2,15 +2,15 @@
  * id there. Its counters jump to the current Unix time in microseconds instead. A counter that
  * started at 1, or at an earlier restore's time, is below that unless it averaged a million a
  * second. The values stay below 2^53 until the year 2255. */
-#include "store/restored.h"
+#include "store/restore/restored.h"
 
 #include <errno.h>
 #include <stdio.h>
 
 #include "os/os.h"
-#include "store/node_state.h"
 #include "store/pipelines/pipelines.h"
-#include "store/projects/review.h"
+#include "store/replication/node_state.h"
+#include "store/restore/review.h"
 #include "store/sql.h"
 #include "store/verify/verify_internal.h"
 

@@ -9,7 +9,7 @@
  *
  * Power failure: a copy that was cut is a file that nobody names. Answers: all errors; a server
  * that comes or goes meanwhile is waited for. */
-#include "store/copy.h"
+#include "store/restore/copy.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
  * a whole turn has undone leaves nothing in the patchset. It misses tables without a primary key,
  * of which there must be none. */
 #define SQLITE_ENABLE_SESSION
-#include "store/turn_log.h"
+#include "store/replication/turn_log.h"
 
 #include <endian.h>
 

@@ -1,7 +1,7 @@
 /* Reads the audit, the outbox, and the queued originals that mutations refer to. */
 #include "base/metrics.h"
+#include "store/mutations/mutation.h"
 #include "store/queue/event_row.h"
-#include "store/queue/mutation.h"
 #include "store/sql.h"
 
 /* CROSS JOIN makes SQLite walk the bounded outbox, not the audit. */

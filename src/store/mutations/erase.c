@@ -1,12 +1,12 @@
 /* The SQLite side of erasing a user. */
-#include "store/queue/erase.h"
+#include "store/mutations/erase.h"
 
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "store/mutations/suppression.h"
 #include "store/persons/persons.h"
-#include "store/projects/review.h"
-#include "store/queue/suppression.h"
+#include "store/restore/review.h"
 #include "store/sql.h"
 #include "json/field.h"
 #include "json/read.h"

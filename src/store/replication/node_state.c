@@ -1,6 +1,6 @@
 /* The files stay what the rest of the server reads. The active node copies them into the table in
  * every transaction, and a standby writes them before it commits the entry that changed them. */
-#include "store/node_state.h"
+#include "store/replication/node_state.h"
 
 #include <endian.h>
 #include <errno.h>
@@ -8,7 +8,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "store/paused.h"
-#include "store/restored.h"
+#include "store/restore/restored.h"
 
 #define FILE_BYTES_MAX 8192
 #define POSITION_BYTES (sizeof(uint64_t) + SHA256_LEN)

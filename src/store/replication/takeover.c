@@ -1,5 +1,5 @@
 /* The lock keeps the store alive for a request's thread, which can outlive it. */
-#include "store/takeover.h"
+#include "store/replication/takeover.h"
 
 #include <stdatomic.h>
 

@@ -1,7 +1,7 @@
 /* lineage: rows can be deleted on purpose, so a missing row proves nothing. The check uses what
  * deletion leaves alone: id counters never fall, and an id is never given to a second project. The
  * queries must work on every released schema, because the older copy is not migrated. */
-#include "store/lineage.h"
+#include "store/restore/lineage.h"
 
 #include "store/db.h"
 #include "store/verify/verify_internal.h"

@@ -1,5 +1,5 @@
 /* A record is one JSON object. One that is missing or unreadable counts as no backup. */
-#include "store/backup_record.h"
+#include "store/restore/backup_record.h"
 
 #include <stdio.h>
 

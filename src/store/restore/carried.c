@@ -1,13 +1,13 @@
 /* All of a backup predates the newer copy's decisions, so keys, persons and known events are
  * changed at once. An erasure can also have covered events that had expired by then, and that no
  * deletion names. So each project gets one more erasure, which searches for the ids' hashes. */
-#include "store/carried.h"
+#include "store/restore/carried.h"
 
 #include "os/file.h"
 #include "os/os.h"
+#include "store/mutations/suppression.h"
+#include "store/mutations/user_erasure.h"
 #include "store/projects/project_deletion.h"
-#include "store/queue/suppression.h"
-#include "store/queue/user_erasure.h"
 #include "store/schema.h"
 
 #define CACHE_KIB 4096

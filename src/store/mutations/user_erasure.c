@@ -1,15 +1,15 @@
 /* The rows of a user's erasure, and its changes to persons. */
-#include "store/queue/user_erasure.h"
+#include "store/mutations/user_erasure.h"
 
 #include <stdio.h>
 
 #include "os/os.h"
-#include "store/node_state.h"
+#include "store/mutations/suppression.h"
 #include "store/persons/person_refusals.h"
 #include "store/projects/project_deletion.h"
-#include "store/projects/review.h"
 #include "store/queue/delivered.h"
-#include "store/queue/suppression.h"
+#include "store/replication/node_state.h"
+#include "store/restore/review.h"
 
 /* The column `search`. */
 #define UNSEARCHED "0"

@@ -4,7 +4,7 @@
 #define STORE_TURN_LOG_H
 
 #include "base/buf.h"
-#include "store/node_state.h"
+#include "store/replication/node_state.h"
 #include "store/store.h"
 
 struct turn_log {

@@ -5,14 +5,14 @@
  *
  * Migrations are not in the log. Each node runs them itself when it reaches the first entry of the
  * newer schema, so a migration must give the same rows wherever it runs. */
-#include "store/replica.h"
+#include "store/replication/replica.h"
 
 #include <endian.h>
 #include <errno.h>
 
 #include "os/file.h"
 #include "os/os.h"
-#include "store/patchset.h"
+#include "store/replication/patchset.h"
 #include "store/schema.h"
 
 #define CACHE_KIB       (64 * 1024)

@@ -5,7 +5,7 @@
 
 #include <stdatomic.h>
 
-#include "store/node_state.h"
+#include "store/replication/node_state.h"
 
 struct replica {
     const char *data;   /* borrowed */

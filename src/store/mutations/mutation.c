@@ -1,6 +1,6 @@
 /* The state changes of a mutation. Each is part of one store job, so the audit row, the outbox row
  * and the queued original change together or not at all. */
-#include "store/queue/mutation.h"
+#include "store/mutations/mutation.h"
 
 #include "base/ensure.h"
 #include "os/os.h"

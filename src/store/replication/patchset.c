@@ -2,7 +2,7 @@
  * UNIQUE constraint, but finds no order for rows that have exchanged their values. Such a row is
  * therefore deleted, and inserted with its new values at the end. */
 #define SQLITE_ENABLE_SESSION
-#include "store/patchset.h"
+#include "store/replication/patchset.h"
 
 #include <stdlib.h>
 

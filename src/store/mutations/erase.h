@@ -3,7 +3,7 @@
 #ifndef STORE_ERASE_H
 #define STORE_ERASE_H
 
-#include "store/queue/mutation.h"
+#include "store/mutations/mutation.h"
 
 #define ERASE_PAGE_MAX 500
 #define ERASE_IDS_MAX  1000

@@ -5,7 +5,7 @@
  *   recovered_PROJECT    the id of the project
  *   unverified_PIPELINE  the id of the project
  *   witness_PROJECT      an event id */
-#include "store/projects/review.h"
+#include "store/restore/review.h"
 
 #define FIRST_VERSION_WITH_RECENT_RECEIPTS 2
 
