@@ -19,7 +19,7 @@
 
 /* Among equal revisions, the last one inserted wins. */
 #define MERGE_RANK    "(revision, _block_number, _part_offset)"
-#define READ_SETTINGS " SETTINGS final = 0, max_threads = 2, max_block_size = 4096"
+#define SCAN_SETTINGS " SETTINGS final = 0, max_threads = 2, max_block_size = 4096"
 
 struct side {
     struct script script;
@@ -82,7 +82,7 @@ static void next_range(struct copy *c, struct side *side)
                SCAN_POSITION(side->sorted), key, key, (unsigned long long)c->options->batch_bytes,
                ALL_COLUMNS);
     put_range(c, s);
-    buf_printf(&s->sql, " ORDER BY %s LIMIT %lld))" READ_SETTINGS, key, (long long)c->scan_rows);
+    buf_printf(&s->sql, " ORDER BY %s LIMIT %lld))" SCAN_SETTINGS, key, (long long)c->scan_rows);
     /* These optimizations would hold the scanned rows in memory, instead of their sizes. */
     int64_t taken = script_count(s, ", query_plan_execute_functions_after_sorting = 0"
                                     ", query_plan_optimize_lazy_materialization = 0");
@@ -108,7 +108,7 @@ static void add_digest(struct copy *c, struct side *side, struct digest *out)
                " argMax(xxHash64(formatRow('RowBinary', %s)), " MERGE_RANK ") AS hash",
                (long long)CHECKSUM_MASK, ALL_COLUMNS);
     put_share(c, s);
-    out->rows += script_count(s, " GROUP BY %s)" READ_SETTINGS, SCAN_KEY(side->sorted));
+    out->rows += script_count(s, " GROUP BY %s)" SCAN_SETTINGS, SCAN_KEY(side->sorted));
     out->counted += script_column(s, c->destination.script.target->shard <= 1 ? "n" : "live");
     out->checksum = (out->checksum + script_column(s, "checksum") - 1) & CHECKSUM_MASK;
     if (script_column(s, "checksum") == 0) {
@@ -143,7 +143,7 @@ static void send_range(struct copy *c, const struct digest *source)
     put_share(c, from);
     from->verbatim = true;
     script_run(from,
-               " ORDER BY %s, " MERGE_RANK " DESC LIMIT 1 BY %s" READ_SETTINGS " FORMAT RowBinary",
+               " ORDER BY %s, " MERGE_RANK " DESC LIMIT 1 BY %s" SCAN_SETTINGS " FORMAT RowBinary",
                key, key);
     from->verbatim = false;
     if (from->output.len != 0) {
@@ -220,7 +220,7 @@ static void copy_months(struct copy *c, struct script *s, struct buf *done)
 
     FOR_EACH_SHARD (s, may_continue(c)) {
         script_run(s, "SELECT toYYYYMM(received_at) AS month, project FROM " TABLE_NAME
-                      " GROUP BY month, project ORDER BY month, project" READ_SETTINGS);
+                      " GROUP BY month, project ORDER BY month, project" SCAN_SETTINGS);
         buf_put_slice(&months, buf_slice(&s->output));
     }
     if (months.failed) {

@@ -7,6 +7,8 @@
 #ifndef CLICKHOUSE_SCRIPT_H
 #define CLICKHOUSE_SCRIPT_H
 
+#include <pthread.h>
+
 #include "base/arena.h"
 #include "events/clickhouse/hold.h"
 #include "events/clickhouse/shards.h"
@@ -15,6 +17,12 @@
 #include "events/schema/events_schema.h"
 
 #define SCRIPT_SLOW_MS 3600000u
+
+/* ClickHouse compiles an expression that it has seen three times, which takes longer than most
+ * statements of a job. */
+#define NO_JIT "compile_expressions = 0, compile_aggregate_expressions = 0"
+/* These override the user's profile, and leave a core and most of the memory to queries. */
+#define READ_SETTINGS " SETTINGS final = 0, max_threads = 1, " NO_JIT
 
 /* Zero what is not needed, and end with script_end. */
 struct script {
@@ -54,6 +62,9 @@ int64_t script_count(struct script *s, const char *format, ...)
 /* Arguments for %s, which last until the next statement is sent: a string literal, and SQL. */
 const char *script_quote(struct script *s, struct slice text);
 const char *script_embed(struct script *s, const struct buf *sql);
+#define NUMBER_BYTES 24
+const char *number_text(char out[NUMBER_BYTES], int64_t n);
+#define NUMBER_TEXT(n) number_text((char[NUMBER_BYTES]){0}, (int64_t)(n))
 /* Sends s->sql, an INSERT ... FORMAT, with its rows. Those for events_v2 must say so. */
 bool script_insert(struct script *s, struct slice rows, size_t count, bool into_events);
 
@@ -68,6 +79,10 @@ int64_t script_column(const struct script *s, const char *name);
 bool script_text(const struct script *s, const char *name, char *out, size_t size);
 /* Replaces *out with the result, so that it outlives the next statement. */
 void script_take_output(struct script *s, struct buf *out);
+
+/* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
+bool script_lock(struct script *s, pthread_rwlock_t *lock);
+void script_unlock(pthread_rwlock_t *lock);
 
 /* False, and the script fails, if this use has a hold. */
 bool script_may(struct script *s, unsigned use);

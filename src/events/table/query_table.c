@@ -2,40 +2,11 @@
 #include <stdio.h>
 #include <time.h>
 
-#include "base/ensure.h"
 #include "events/table/query_table_internal.h"
 #include "events/table/sessions/session_table.h"
 
 /* A waiting writer goes first, so that a stream of inserts cannot starve it. */
 #define LOCK_INITIALIZER PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP
-
-bool script_lock(struct script *s, pthread_rwlock_t *lock)
-{
-    while (!s->failed) {
-        struct timespec until;
-
-        (void)timespec_get(&until, TIME_UTC);
-        until.tv_sec++;
-        if (s->cancel != NULL && atomic_load(s->cancel)) {
-            script_fail(s, "the server is stopping");
-        } else if (pthread_rwlock_timedwrlock(lock, &until) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-void script_unlock(pthread_rwlock_t *lock)
-{
-    int r = pthread_rwlock_unlock(lock);
-    ensure(r == 0);
-}
-
-const char *number_text(char out[NUMBER_BYTES], int64_t n)
-{
-    (void)snprintf(out, NUMBER_BYTES, "%lld", (long long)n);
-    return out;
-}
 
 void query_table_await_inserts(struct script *s)
 {

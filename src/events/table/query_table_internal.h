@@ -11,11 +11,6 @@
 /* An SQL condition for the rows that are not in the cold tier. */
 #define LOCAL_ROWS(embedded) ((embedded) ? "_disk_name != 'cold'" : "1")
 
-/* These override the user's profile, and leave a core and most of the memory to queries. */
-/* ClickHouse compiles an expression that it has seen three times, which takes longer than most of
- * this job's statements. */
-#define NO_JIT        "compile_expressions = 0, compile_aggregate_expressions = 0"
-#define READ_SETTINGS " SETTINGS final = 0, max_threads = 1, " NO_JIT
 #define COPY_SETTINGS(within_partitions)                                               \
     READ_SETTINGS ", max_block_size = 8192, min_insert_block_size_bytes = 100000000, " \
                   "max_partitions_per_insert_block = 0, "                              \
@@ -160,16 +155,9 @@ static inline bool table_has_columns(const struct query_table *t)
     return t->enabled && t->events.sorted && !t->columns.denied;
 }
 
-/* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
-bool script_lock(struct script *s, pthread_rwlock_t *lock);
-void script_unlock(pthread_rwlock_t *lock);
-
 /* Expands `sql` with the fragments of query_table_job.sql. The second also sends it. */
 void query_table_put(struct script *s, const char *sql, const struct sql_value *values);
 bool query_table_send(struct script *s, const char *sql, const struct sql_value *values);
-#define NUMBER_BYTES 24
-const char *number_text(char out[NUMBER_BYTES], int64_t n);
-#define NUMBER_TEXT(n) number_text((char[NUMBER_BYTES]){0}, (int64_t)(n))
 /* Waits for the inserts that have begun. */
 void query_table_await_inserts(struct script *s);
 /* Updates *signs. True if a mutation of the operator's has finished since they were read. */
