@@ -39,6 +39,9 @@ static const char config_xml[] =
     "<max_thread_pool_free_size>4</max_thread_pool_free_size>\n"
     "<background_merges_mutations_concurrency_ratio>1"
     "</background_merges_mutations_concurrency_ratio>\n"
+    /* By default, a mutation sleeps for up to a second longer after every few parts. */
+    "<background_processing_pool_task_sleep_seconds_when_no_work_random_part>0"
+    "</background_processing_pool_task_sleep_seconds_when_no_work_random_part>\n"
     "<background_move_pool_size>1</background_move_pool_size>\n"
     "<background_fetches_pool_size>1</background_fetches_pool_size>\n"
     "<background_common_pool_size>2</background_common_pool_size>\n"
