@@ -325,7 +325,8 @@ def test_outdated_views_are_replaced_or_not_used(make_server, clickhouse):
         writer.write_text(writer.read_text().replace("CREATE VIEW", "CREATE VIEW, DROP VIEW"))
         clickhouse.install_readers(server)
         assert client.query("SELECT event, revision FROM raw_events") == [{"event": "original", "revision": 0}]
-        assert problems() == []
+        assert "views_outdated" not in problems()
+        wait_for(lambda: problems() == [])  # a delivery job may have met ClickHouse's restart
 
 
 def test_missing_rights_leave_out_the_query_table_or_its_columns(make_server, clickhouse):

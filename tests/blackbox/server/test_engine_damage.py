@@ -510,17 +510,21 @@ def test_putting_back_the_table_definition_keeps_newer_events(site, damage):
 
 
 @slow
-def test_recovery_repeats_a_lightweight_delete(site):
+@pytest.mark.parametrize("counted", [True, False])
+def test_recovery_repeats_a_lightweight_delete(site, counted):
+    """Unless the server has counted the deleted events before the loss, it cannot tell them from lost ones."""
     site.visit("ann")
     site.visit("bob")
     site.backup()
     site.sql("SYSTEM START MERGES")
     site.sql(f"DELETE FROM {TABLE} WHERE distinct_id = 'ann'")
+    if counted:
+        site.wait()
     site.stop()
     for part in site.parts():
         shutil.rmtree(part)
     site.start()
-    site.recover()
+    site.recover(code=0 if counted else 3)
     site.expect(bob=10)
 
 
