@@ -90,6 +90,7 @@ struct session_work {
     /* Each is counted before it begins. Repairs are counted by a hash of the project. */
     atomic_uint clearings, repairs[REPAIR_COUNTERS];
     bool in_round, has_project;
+    bool check_again, needs_checksum;   /* the last comparison may have left out projects */
     char project[PROJECT_NAME_MAX + 1]; /* the round has come this far */
     uint64_t rows_seen, next_round_ns;  /* of events_v2 when it began */
     uint64_t round_block;               /* signs.last_block when it began */

@@ -78,6 +78,10 @@ FROM system.mutations WHERE database = 'tallyman' AND table = 'events_v2'
 SELECT max(version) AS mutation FROM tallyman.sessions_v1 WHERE project = ''
 -- name: save checked mutation
 INSERT INTO tallyman.sessions_v1 (project, is_state, version) SELECT '', 1, {{mutation}}
+-- The session table ignores changes from before the clock was set back, so it may have missed them.
+-- name: revision from a later time
+SELECT 1 AS n FROM tallyman.events_v2
+WHERE {{local}} AND inserted_at > toUnixTimestamp64Milli(now64(3)) AND revision > 0 LIMIT 1{{reading}}
 
 -- ---- Duplicates ----
 

@@ -456,6 +456,33 @@ def test_an_operator_s_changes_reach_the_reports(engine, unseen):
             server.cli("query-table", "verify", check=0)
 
 
+@pytest.mark.costly
+@pytest.mark.parametrize("engine", engines(slow))
+@pytest.mark.parametrize("change", ["correction", "deletion"])
+def test_a_change_made_while_the_clock_was_ahead_reaches_the_reports(engine, change):
+    """Each start also runs the retention, which covers a stored part: that of an event with a wrong date."""
+    with serving(engine, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as server:
+        site = Site(server)
+        server.allow_queries()
+        server.settle()
+        site.insert(1, "now64(3) - INTERVAL 200 DAY", first=1 << 62)
+        site.send(view("ann", 100, "/a"))
+        server.cli("event-retention", "set", site.name, "--days", "7", "--yes", check=0)
+        server.settle()
+        assert stored_events(site) == 2
+        server.cli("sinks", "pause", check=0)
+        server.cli("sinks", "wait", check=0)
+        kept = "project, uuid, event_id, received_at, timestamp, type, event, distinct_id, session_id, context"
+        site.sql(f"INSERT INTO {TABLE} ({kept}, revision, is_deleted, properties, inserted_at) "
+                 f"SETTINGS insert_allow_materialized_columns = 1 SELECT {kept}, 1, {change == 'deletion'}, "
+                 f"replaceOne(properties, '/a', '/b'), inserted_at + 86400000 FROM {TABLE} WHERE distinct_id = 'ann'")
+        assert server.stop() == 0
+        server.start().cli("sinks", "resume", check=0)
+        pages = {"/": 1} if change == "deletion" else {"/": 1, "/b": 1}
+        wait_for(lambda: server.settle() or listed(site.report(), "pages") == pages)
+        server.cli("query-table", "verify", check=0)
+
+
 @integration
 @pytest.mark.parametrize("loss", ["ALTER TABLE {} DELETE WHERE distinct_id = 'lost' SETTINGS mutations_sync = 1",
                                   "ALTER TABLE {} UPDATE first_id = 0 WHERE is_state SETTINGS mutations_sync = 1",

@@ -34,6 +34,16 @@ void session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *co
     }
 }
 
+static bool is_deleting(struct script *s, struct sqlite3 *db)
+{
+    struct buf kept = {0};
+
+    session_check_put_kept(s, db, &kept);
+    bool any = !slice_eq(buf_slice(&kept), SLICE("NOT (false)"));
+    buf_free(&kept);
+    return any;
+}
+
 static bool differs_once(struct script *s, struct sqlite3 *db, enum session_measure measure)
 {
     struct buf scope = {0};
@@ -77,35 +87,43 @@ void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes)
     struct query_table *t = table_of(s);
     struct session_work *w = &t->sessions;
     uint64_t start_ns = os_clock_mono_ns();
+    bool again = w->exists && w->check_again && !is_deleting(s, db);
 
-    if (t->signs.known && !t->signs.mutating && bytes == w->bytes_seen &&
+    if (!again && t->signs.known && !t->signs.mutating && bytes == w->bytes_seen &&
         start_ns < w->next_look_ns) {
         return;
     }
     if (!t->signs.known && w->exists && query_table_send(s, "{{checked mutation}}", NULL)) {
         t->signs.mutation = (uint64_t)script_column(s, "mutation");
+        w->needs_checksum |=
+            query_table_send(s, "{{revision from a later time}}", NULL) && s->output.len != 0;
     }
     struct signs before = t->signs, now = before;
     bool foreign = query_table_read_signs(s, &now);
     bool mutated = now.mutation != before.mutation;
     /* Merges also remove rows, those that were sent twice or corrected. */
     bool shrunk = now.rows < before.rows + (now.inserted - before.inserted);
-    if (before.known && !mutated && shrunk && start_ns < w->next_count_ns) {
+    if (!again && before.known && !mutated && shrunk && start_ns < w->next_count_ns) {
         return;
     }
     if (w->exists && foreign) {
+        w->needs_checksum = true;
         await_replicas(s);
     }
-    if (w->exists && (!before.known || mutated || shrunk)) {
-        if (session_check_differs(s, db, foreign ? SESSION_CHECKSUM : SESSION_COUNT)) {
+    if (w->exists && (again || !before.known || mutated || shrunk)) {
+        w->check_again = is_deleting(s, db);
+        if (session_check_differs(s, db, w->needs_checksum ? SESSION_CHECKSUM : SESSION_COUNT)) {
             log_line(LOG_INFO, "query-table", "events were changed directly; rebuilding sessions");
             session_table_clear(s);
             w->next_count_ns = 0;
         } else {
             w->next_count_ns = start_ns + (os_clock_mono_ns() - start_ns) * COUNT_REST;
         }
+        w->check_again |= is_deleting(s, db) || s->failed;
+        w->needs_checksum &= w->check_again;
     }
-    if (w->exists && mutated && hold_of(s->target, USE_SPACE) == HOLD_NONE) {
+    if (w->exists && (mutated || again) && !w->needs_checksum &&
+        hold_of(s->target, USE_SPACE) == HOLD_NONE) {
         (void)query_table_send(s, "{{save checked mutation}}",
                                SQL_VALUES({"mutation", .sql = NUMBER_TEXT(now.mutation)}));
     }
