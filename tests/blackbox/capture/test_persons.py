@@ -302,6 +302,8 @@ def test_persons_survive_a_live_backup_and_a_change_of_server(make_server, click
     (workdir / "data/engine").rename(workdir / "old-engine")
     client.server, client.sql = make_server("--clickhouse-url", clickhouse.url), clickhouse.sql
     client.send(event("last", set={"v": 1}))
+    assert "lacks 2100 of the events" in client.server.cli("wait", check=1).stderr  # they were not copied
+    client.server.cli("engine", "accept-loss", "--yes", check=0)
     client.settle()
     assert (len(client.view("persons")), len(client.view("person_distinct_ids"))) == (2101, 4201)
 
