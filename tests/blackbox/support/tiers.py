@@ -11,12 +11,15 @@ import statistics
 
 import cpu_time
 import pytest
+from xdist.scheduler import LoadFileScheduling
 
 TESTS = pathlib.Path(__file__).resolve().parents[2]
 COSTS = TESTS / "blackbox/costs.txt"
 # CPU-seconds for one case, with its share of its module's fixtures. A test's cost is the mean of its cases.
 LIMITS = {"quick": 0.3, "ci": 0.5, "costly": 12, "full": math.inf}
 TOLERANCE = 3  # A test is named when it exceeds its limit by this factor, which is more than machines differ.
+# Each of these cases takes minutes, and they share no module fixture. On one worker they would outlast all others.
+SPREAD = re.compile(r"test_product_model\.py|::test_the_suites_of_a_single_server")
 
 fixture_seconds = collections.Counter()  # of the current case, by scope
 measured = []
@@ -94,6 +97,15 @@ def pytest_collection_modifyitems(config, items):
     for item in items:
         totals[item.path] += item.cost or 0.05
     items.sort(key=lambda item: -totals[item.path])
+
+
+class Scheduling(LoadFileScheduling):
+    def _split_scope(self, nodeid):
+        return nodeid if SPREAD.search(nodeid) else super()._split_scope(nodeid)
+
+
+def pytest_xdist_make_scheduler(config, log):
+    return Scheduling(config, log) if config.option.dist == "loadfile" else None
 
 
 @pytest.hookimpl(hookwrapper=True)
