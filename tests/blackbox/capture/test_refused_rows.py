@@ -67,8 +67,10 @@ def test_cancel_says_what_a_failing_correction_waits_for_on_a_quiet_site(clients
     assert "still being sent" not in a.resolve("cancel", revision, 409)["message"]
 
 
-@pytest.mark.parametrize("condition", ["properties NOT LIKE '%abc%'", NUMERIC])
+@pytest.mark.parametrize("condition", ["properties NOT LIKE '%abc%'",
+                                       "toUInt32('0' || JSONExtractString(properties, 'n')) < 100"])
 def test_a_refused_profile_is_named_and_other_persons_pass(clients, condition):
+    """Some profiles evaluate both sides of OR, so the condition must not fail on a tombstone."""
     a, b = clients
     sql, a.sql, b.sql = a.sql, None, None  # the views are read through the query API
     a.send(event("erased", set={"n": "1"}))
