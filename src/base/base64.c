@@ -38,26 +38,6 @@ void base64_put(struct buf *out, struct slice bytes, unsigned flags)
     }
 }
 
-static int digit_value(char c, unsigned flags)
-{
-    if (c >= 'A' && c <= 'Z') {
-        return c - 'A';
-    }
-    if (c >= 'a' && c <= 'z') {
-        return c - 'a' + 26;
-    }
-    if (c >= '0' && c <= '9') {
-        return c - '0' + 52;
-    }
-    if ((flags & BASE64_STANDARD) != 0 && (c == '+' || c == '/')) {
-        return c == '+' ? 62 : 63;
-    }
-    if ((flags & BASE64_URL) != 0 && (c == '-' || c == '_')) {
-        return c == '-' ? 62 : 63;
-    }
-    return -1;
-}
-
 static size_t digit_count(struct slice text)
 {
     while (text.len > 0 && text.ptr[text.len - 1] == '=') {
@@ -82,7 +62,7 @@ bool base64_valid(struct slice text, unsigned flags)
         return false;
     }
     for (size_t i = 0; i < digits; i++) {
-        last = digit_value(text.ptr[i], flags);
+        last = base64_digit(text.ptr[i], flags);
         if (last < 0) {
             return false;
         }
@@ -96,8 +76,8 @@ static void decode_valid(const char *text, char *out, size_t len)
 {
     for (size_t i = 0; i < len; i++) {
         const char *pair = text + i + i / 3;
-        unsigned bits = (unsigned)digit_value(pair[0], BASE64_ANY_ALPHABET) << 6 |
-                        (unsigned)digit_value(pair[1], BASE64_ANY_ALPHABET);
+        unsigned bits = (unsigned)base64_digit(pair[0], BASE64_ANY_ALPHABET) << 6 |
+                        (unsigned)base64_digit(pair[1], BASE64_ANY_ALPHABET);
         out[i] = (char)(bits >> (4 - i % 3 * 2) & 0xff);
     }
 }

@@ -1,5 +1,5 @@
 /* Base64 (RFC 4648) in the standard and URL alphabets. Whitespace is never accepted; SDK request
- * bodies have their own lenient decoder in ingest/capture/decode_base64.c. */
+ * bodies have their own lenient decoder in events/ingest/decode_base64.c. */
 #ifndef BASE_BASE64_H
 #define BASE_BASE64_H
 
@@ -25,6 +25,26 @@ enum base64_flag {
 size_t base64_encode(struct slice bytes, unsigned flags, char *out);
 /* Appends the encoded bytes. */
 void base64_put(struct buf *out, struct slice bytes, unsigned flags);
+
+static inline int base64_digit(char c, unsigned flags)
+{
+    if (c >= 'A' && c <= 'Z') {
+        return c - 'A';
+    }
+    if (c >= 'a' && c <= 'z') {
+        return c - 'a' + 26;
+    }
+    if (c >= '0' && c <= '9') {
+        return c - '0' + 52;
+    }
+    if ((flags & BASE64_STANDARD) != 0 && (c == '+' || c == '/')) {
+        return c == '+' ? 62 : 63;
+    }
+    if ((flags & BASE64_URL) != 0 && (c == '-' || c == '_')) {
+        return c == '-' ? 62 : 63;
+    }
+    return -1;
+}
 
 bool base64_valid(struct slice text, unsigned flags);
 /* False, with nothing written and *len 0, if the text is invalid or holds more than cap bytes. */

@@ -110,7 +110,7 @@ static void keys(struct slice in)
 {
     struct archive_keys k;
 
-    if (archive_keys_parse(in, &k)) {
+    if (key_file_parse(in, &key_file_archive, &k)) {
         is_key(k.access);
         is_key(k.secret);
     }

@@ -1093,10 +1093,7 @@ MUTANTS = [
      [(FOLDER, "            (void)os_drop_cache(fd);\n", "")],
      ["copy order"]),
     ("deliver-over-another-file", "what is there under the name is replaced",
-     [(FOLDER, "        if (found == FOUND_OTHER) {\n            (void)say_other(out, p.file);\n            return;\n        }\n"
-       "        if (found == FOUND_NOTHING) {\n            if (!copy_file",
-       "        if (found != FOUND_OURS) {\n            if (!copy_file"),
-      (FOLDER, "    if (ok && found != FOUND_NOTHING) {", "    if (ok && found == FOUND_OURS) {"),
+     [(FOLDER, "return ok && (same || say_other(out, path));", "return ok;"),
       (FOLDER, "    int r = os_rename_new(p->temp, p->file);\n", "    int r = os_rename(p->temp, p->file);\n")],
      ["destination"]),
     ("deliver-other-bytes-of-the-same-size", "any file of the right size counts as delivered",

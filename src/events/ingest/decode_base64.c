@@ -8,6 +8,7 @@
  *
  * The output is at most three quarters of the input. Answers: ERR_INVALID_ENCODING, ERR_NO_MEMORY.
  */
+#include "base/base64.h"
 #include "base/ensure.h"
 #include "events/ingest/decode_internal.h"
 
@@ -17,23 +18,9 @@ enum { BAD = -1, PAD = -2, SKIP = -3 };
 
 static int value_of(unsigned char c)
 {
-    if (c >= 'A' && c <= 'Z') {
-        return c - 'A';
-    }
-    if (c >= 'a' && c <= 'z') {
-        return c - 'a' + 26;
-    }
-    if (c >= '0' && c <= '9') {
-        return c - '0' + 52;
-    }
     switch (c) {
-    case '+':
-    case '-':
     case ' ':
         return 62;
-    case '/':
-    case '_':
-        return 63;
     case '=':
         return PAD;
     case '\r':
@@ -41,7 +28,7 @@ static int value_of(unsigned char c)
     case '\t':
         return SKIP;
     default:
-        return BAD;
+        return base64_digit((char)c, BASE64_ANY_ALPHABET); /* or -1, which is BAD */
     }
 }
 

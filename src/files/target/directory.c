@@ -142,9 +142,15 @@ static bool digest(const struct artifact_job *job, const struct artifact_file *f
     return true;
 }
 
-enum found { FOUND_NOTHING, FOUND_OURS, FOUND_OTHER };
+static bool say_other(struct artifact_verdict *out, const char *path)
+{
+    return say(out, ARTIFACT_PARKED, WAY_OUT_NAME, "a different file exists at the destination: %s",
+               path);
+}
 
-/* What is under the remote name, read from the device. */
+enum found { FOUND_NOTHING, FOUND_OURS };
+
+/* What is under the remote name, read from the device. Fails if it is another file. */
 static bool look(const struct artifact_job *job, const struct artifact_file *f, const char *path,
                  enum found *found, struct artifact_verdict *out)
 {
@@ -154,13 +160,12 @@ static bool look(const struct artifact_job *job, const struct artifact_file *f, 
     int fd = os_open(path, OPEN_LOOK, 0);
     int r;
 
-    *found = FOUND_OTHER;
+    *found = FOUND_NOTHING;
     if (fd == -ENOENT) {
-        *found = FOUND_NOTHING;
         return true;
     }
     if (fd == -ELOOP || fd == -ENXIO) {
-        return true; /* a symbolic link; a socket */
+        return say_other(out, path); /* a symbolic link; a socket */
     }
     if (fd < 0) {
         return say_failed(out, fd, "open", path);
@@ -179,16 +184,8 @@ static bool look(const struct artifact_job *job, const struct artifact_file *f, 
         }
     }
     (void)os_close(fd);
-    if (same) {
-        *found = FOUND_OURS;
-    }
-    return ok;
-}
-
-static bool say_other(struct artifact_verdict *out, const char *path)
-{
-    return say(out, ARTIFACT_PARKED, WAY_OUT_NAME, "a different file exists at the destination: %s",
-               path);
+    *found = same ? FOUND_OURS : FOUND_NOTHING;
+    return ok && (same || say_other(out, path));
 }
 
 /* ---- copying ---- */
@@ -347,17 +344,12 @@ static bool copy_file(const struct artifact_job *job, const struct artifact_file
     (void)os_close(from);
     /* The copy took its time: nobody's file may have come there meanwhile. */
     ok = ok && look(job, f, p->file, &found, out);
-    if (ok && found != FOUND_NOTHING) {
-        ok = found == FOUND_OURS || say_other(out, p->file);
-        (void)os_unlink(p->temp);
-        return ok;
-    }
-    if (ok) {
+    if (ok && found == FOUND_NOTHING) {
         r = name_it(p);
         ok = r == 0 ||
              (r == -EEXIST ? say_other(out, p->file) : say_failed(out, r, "rename to", p->file));
     }
-    if (!ok) {
+    if (!ok || found == FOUND_OURS) {
         (void)os_unlink(p->temp); /* what cannot be removed now is removed by the next try */
     }
     return ok;
@@ -438,10 +430,6 @@ static void directory_send(const struct artifact_job *job, struct artifact_verdi
         if (!look(job, &job->file[i], p.file, &found, out)) {
             return;
         }
-        if (found == FOUND_OTHER) {
-            (void)say_other(out, p.file);
-            return;
-        }
         if (found == FOUND_NOTHING) {
             if (!copy_file(job, &job->file[i], &p, out)) {
                 return;
@@ -475,10 +463,6 @@ static void directory_verify(const struct artifact_job *job, struct artifact_ver
             (void)say(out, ARTIFACT_RETRY, "", "the file was sent but is now missing: %s", p.file);
             return;
         }
-        if (found == FOUND_OTHER) {
-            (void)say_other(out, p.file);
-            return;
-        }
     }
     out->outcome = ARTIFACT_VERIFIED;
 }
@@ -496,10 +480,6 @@ static void directory_check(const struct artifact_job *job, struct artifact_verd
         enum found found;
         path_of(&p, &job->file[i]);
         if (!look(job, &job->file[i], p.file, &found, out)) {
-            return;
-        }
-        if (found == FOUND_OTHER) {
-            (void)say_other(out, p.file);
             return;
         }
         if (found == FOUND_NOTHING && !missing) {

@@ -72,8 +72,6 @@ bool archive_going_on(struct archive *a);
 uint64_t archive_ask_ms(const struct artifact_endpoints *to, uint64_t waited_ms);
 
 /* ---- internet_archive_keys.c ---- */
-/* False unless the text is two lines of one word each, or an ia.ini with both keys. */
-bool archive_keys_parse(struct slice text, struct archive_keys *out);
 /* ERR_NOT_FOUND and the errors of os/text_file.h: it cannot be read; ERR_USAGE: it does not parse.
  * e->text names the file and no keys. *open_to_others: its group or everybody may read it. */
 int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_others,

@@ -6,11 +6,6 @@
  * The keys never leave the process but in the Archive's requests: no text of ours has them. */
 #include "files/target/internet_archive_internal.h"
 
-bool archive_keys_parse(struct slice text, struct archive_keys *out)
-{
-    return key_file_parse(text, &key_file_archive, out);
-}
-
 int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_others,
                       struct err *e)
 {
