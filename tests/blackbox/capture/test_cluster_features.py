@@ -360,7 +360,7 @@ SUITES = {
     "capture/test_persons.py": "embedded or restore_keeps or live_backup or stay_indexed",
     "capture/test_project_limits.py": "the_size_limit",
     "capture/test_user_erasure.py": "embedded or engine_that_is_starting",
-    "pipeline/test_exports.py": "each_process_is_killed or restored",
+    "pipeline/test_exports.py": "each_process_is_killed or restored or from_after_the_backup",
     "pipeline/test_webhook_recovery.py": "restore",
     "pipeline/test_webhooks.py": "lost_key or restore or damaged_held or despite_kills or rebuilt_feed "
                                  "or starting_engine",

@@ -91,15 +91,21 @@ class CaptureInstance(Instance):
         return int(self.postgres.sql(f"SELECT count(*) FROM tm_entry WHERE instance = '{self.name}/queue'"))
 
     def compare(self, active, standby):
-        """Waits for a moment at which both have the same position, and then requires the same rows."""
+        """Requires the same rows at the same position. The standby of a busy node reaches that position later."""
+        seen = {}
+
+        def position(tables):
+            return dict(tables["node_state"])[b"position"]
+
         def same_moment():
             if position_of(standby.data) is None:
                 return None
             try:
-                pair = tables_of(active.data), tables_of(standby.data)
+                ours, theirs = tables_of(active.data), tables_of(standby.data)
             except sqlite3.Error:  # a snapshot is replacing the file
                 return None
-            return len({dict(tables["node_state"])[b"position"] for tables in pair}) == 1 and pair
+            seen[position(ours)] = ours
+            return position(theirs) in seen and (seen[position(theirs)], theirs)
 
         ours, theirs = wait_for(same_moment, "the standby to catch up")
         assert ours == theirs

@@ -36,7 +36,8 @@ def clickhouse_flags(server):
     if server.data not in engines:
         engines[server.data] = RealClickHouse(stack.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)),
                                               free_port()).start()
-    return ["--clickhouse-url", engines[server.data].url, "--query-table", "on"]
+    table = [] if "--query-table" in server.args else ["--query-table", "on"]
+    return ["--clickhouse-url", engines[server.data].url, *table]
 
 
 def start(server, wait=True, timeout=90):
