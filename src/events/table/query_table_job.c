@@ -256,6 +256,7 @@ static int step_shard(struct job *job, struct err *e)
         return JOB_RETRY;
     }
     int r = advance(job);
+    t->columns.has_views &= !(s->failed && s->result.prepare); /* ClickHouse may be a new one */
     script_unlock(&t->maintenance);
     if (s->unreachable && s->target->embedded) { /* delivery reports that */
         job->next_ms = WAIT_MS;

@@ -198,6 +198,8 @@ def test_a_shard_with_another_table_is_blocked_until_it_is_adopted(start):
     wait_for(lambda: site.stored(first) & set(uuids(during)))
     assert site.delivery()["pending"] > 0 and second.physical() == 0
     site.server.cli("sinks", "adopt", check=0)
+    assert f"lacks {len(before) - len(kept)} of the events" in site.server.cli("wait", check=1).stderr
+    site.server.cli("engine", "accept-loss", "--yes", check=0)
     site.server.settle()
     check_all(site, kept + during)
     assert site.shards.each("SELECT count() FROM q.persons") == [str(len(before))] * 2
