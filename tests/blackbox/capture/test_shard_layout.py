@@ -277,10 +277,9 @@ def test_a_uuid_that_is_stored_twice_after_a_restore_counts_once(start, workdir,
     assert {key: number for key, (number, _) in current.items()} == {key: homes[key] for key in uuids(old, lost[:-12])}
     again = [first if current[first["uuid"]][1] == "first" else second for first, second in zip(lost[:-12], again)]
     assert {item["event"] for item in again} == {"first", "second"}
-    # The second copies were acknowledged too, so their removal is a warning, but no loss.
+    # The second copies were acknowledged too, so their removal must lower the expected counts.
     site.server.cli("engine", "check", check=0)
-    assert site.problems().keys() == {"events_removed"}
-    site.server.cli("engine", "accept-loss", "--yes", check=0)
+    assert site.problems() == {}
     check_all(site, old + again)
     for item in again[:12]:
         site.delete(item["uuid"])

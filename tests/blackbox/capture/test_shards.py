@@ -352,13 +352,15 @@ def test_a_large_report_samples_whole_persons_on_every_shard(site):
         site.shards.each(f"ALTER TABLE {STORED} UPDATE part_size = {size} WHERE project = '{site.name}' "
                          "AND is_state = 0 SETTINGS mutations_sync = 1")
 
-    # The estimate is the sum of part_size. This is a little more than a minute allows.
-    set_sizes(50_000_000 * int(site.shards[0].sql("SELECT getSetting('max_threads')")) // (2 * people))
-    sampled = traffic()
     [(expected,)] = site.query("SELECT uniqExact(person_id) * 8 FROM person_events WHERE cityHash64(person_id) % 8 = 0")
-    assert sampled["sample_share"] == 1 / 8
-    assert sampled["current"]["visitors"] == sampled["events"][0]["visitors"] == expected > 0
-    assert traffic(filters={"event": "$identify"})["current"]["visitors"] == expected
-    assert traffic(exact=True)["current"]["visitors"] == people
-    assert "failed on the session table" not in site.server.log
-    set_sizes("length(offsets)")
+    assert sum(map(int, site.shards.each(f"SELECT sum(part_size) FROM {STORED} WHERE project = '{site.name}'"))) == 640
+    with site.paused():  # or a comparison with the events could notice the false sizes, and rebuild the table
+        # The estimate is the sum of part_size. This is a little more than a minute allows.
+        set_sizes(50_000_000 * int(site.shards[0].sql("SELECT getSetting('max_threads')")) // (2 * people))
+        sampled = traffic()
+        assert sampled["sample_share"] == 1 / 8
+        assert sampled["current"]["visitors"] == sampled["events"][0]["visitors"] == expected > 0
+        assert traffic(filters={"event": "$identify"})["current"]["visitors"] == expected
+        assert traffic(exact=True)["current"]["visitors"] == people
+        assert "failed on the session table" not in site.server.log
+        set_sizes("length(offsets)")
