@@ -309,8 +309,3 @@ int streams_rows(struct streams *s, struct index_stream **rows, uint32_t *count)
 {
     return make_rows(s, false, rows, count);
 }
-
-uint64_t streams_count(const struct streams *s)
-{
-    return s->pairs;
-}

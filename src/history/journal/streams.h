@@ -50,6 +50,5 @@ int streams_generation(struct streams *s, bool reset, struct index_stream **rows
                        uint32_t *count) MUST_CHECK;
 /* All rows with their total counts, ordered; *rows as above. */
 int streams_rows(struct streams *s, struct index_stream **rows, uint32_t *count) MUST_CHECK;
-uint64_t streams_count(const struct streams *s);
 
 #endif

@@ -154,7 +154,11 @@ static void test_against_model(void **state)
         }
     }
     compare(s);
-    assert_true(streams_count(s) <= SOURCES * STREAMS);
+    struct index_stream *all;
+    uint32_t pairs;
+    assert_int_equal(streams_rows(s, &all, &pairs), 0);
+    assert_true(pairs <= SOURCES * STREAMS);
+    free(all);
     streams_free(s);
     (void)state;
 }
