@@ -142,6 +142,10 @@ static int erase(struct command *c, bool totals)
         } else if (!print_report(body)) {
             code = command_fail(c, EXIT_FAILED, "the server's response is malformed");
         }
+        if (number(body, "deleted") == 0) {
+            output_error(c->target.verb, "no events have this ID; if you expected some, find the "
+                                         "user's distinct ID with `tallyman person search`");
+        }
         name_other_ids(c, body, api_text(buf_slice(&accepted.body), "other_ids"));
         client_answer_free(&report);
     }

@@ -103,6 +103,7 @@ def test_erasing_one_id_names_the_others_and_keeps_the_link(client, first, by_uu
 def test_ids_are_found_as_capture_and_the_views_have_them(client):
     client.send(event("é" * 300, set={"a": 1}), event("solo"), event("bob"))
     client.settle()
+    assert "no events have this ID" in client.cli("erase", "bob@example.com", "--yes").stderr
     assert client.erase_user("é" * 300)["deleted"] == 1
     assert client.erase_user(client.person_id("solo"))["deleted"] == 1
     assert (client.users(), client.profiles()) == (["bob"], {})
