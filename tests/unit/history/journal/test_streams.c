@@ -154,11 +154,9 @@ static void test_against_model(void **state)
         }
     }
     compare(s);
-    struct index_stream *all;
-    uint32_t pairs;
-    assert_int_equal(streams_rows(s, &all, &pairs), 0);
-    assert_true(pairs <= SOURCES * STREAMS);
-    free(all);
+    streams_keep(s);
+    settle(true);
+    compare_rows(s, false);
     streams_free(s);
     (void)state;
 }
