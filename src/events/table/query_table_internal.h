@@ -221,8 +221,8 @@ enum session_measure { SESSION_COUNT, SESSION_CHECKSUM };
 bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure);
 
 /* ---- session_check.c ---- */
-/* Appends a condition for the rows that no running deletion covers. */
-void session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *condition);
+/* Appends a condition for the rows that no running deletion covers. True if one is running. */
+bool session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *condition);
 /* session_table_differs for the projects that no running deletion covers. Inserts wait while a
  * difference is confirmed. Needs the lock `maintenance`. */
 bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure);

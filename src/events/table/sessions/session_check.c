@@ -20,26 +20,28 @@ static int exclude_project(void *condition, struct sqlite3_stmt *row, struct err
     return 0;
 }
 
-void session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *condition)
+bool session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *condition)
 {
     struct err e = {0};
 
     buf_put_cstr(condition, "NOT (");
     size_t start = condition->len;
     int r = event_retention_put_deleting(db, condition, &e);
-    buf_put_cstr(condition, condition->len == start ? "false)" : ")");
+    bool expiring = condition->len > start;
+    buf_put_cstr(condition, expiring ? ")" : "false)");
+    start = condition->len;
     if (r != 0 || sql_each(db, "SELECT name FROM project_deletions WHERE finished_ms IS NULL", NULL,
                            exclude_project, condition, &e) != 0) {
         script_fail(s, e.text);
     }
+    return expiring || condition->len > start;
 }
 
 static bool is_deleting(struct script *s, struct sqlite3 *db)
 {
     struct buf kept = {0};
+    bool any = session_check_put_kept(s, db, &kept);
 
-    session_check_put_kept(s, db, &kept);
-    bool any = !slice_eq(buf_slice(&kept), SLICE("NOT (false)"));
     buf_free(&kept);
     return any;
 }
