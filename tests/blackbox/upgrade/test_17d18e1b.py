@@ -2,6 +2,8 @@
 
 make_17d18e1b.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
+import json
+
 import pytest
 
 import upgrade_support as support
@@ -61,6 +63,24 @@ def test_the_backup_restores_whole_and_continues(upgraded):
     site.finish_work()
     check_later_events_survive(site, RELEASED["backup_contents"], ["finished"])
     check_history_continues(upgraded)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("upgraded", ["restored"], indirect=True)
+def test_later_page_groups_are_carried_into_the_released_backup(upgraded, workdir):
+    upgraded.cli("restore", "backup", check=0)
+    support.wait_for_engine(upgraded.start())
+    upgraded.cli("project", "set", "shop", "--page-groups", '["/reset/:key"]', check=0)
+    number = json.loads(upgraded.cli("backup", "backup", "--keep", "2", "--json", check=0).stdout)["number"]
+    upgraded.stop()
+    restored = support.FixtureServer(workdir, "again", upgraded.args)
+    restored.cli("restore", "backup", "--number", str(number - 1), "--verify", check=0)
+    try:
+        site = Site(restored.start(), RELEASED).open()
+        assert support.send(restored, "GET", "/api/v1/projects/shop").json["page_groups"] == ["/reset/:key"]
+        assert_contains(site.contents(), RELEASED["backup_contents"], "contents")
+    finally:
+        restored.stop()
 
 
 @pytest.mark.costly
