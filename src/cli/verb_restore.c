@@ -182,8 +182,8 @@ int verb_restore(int argc, char **argv)
             "Restores a backup into a new data directory and checks every file's checksum. "
             "Deliveries\n"
             "are paused until `tallyman sinks resume`. An interrupted restore can be repeated.\n"
-            "Erasures, deletions, revocations and public keys are carried forward from the\n"
-            "newest backup.\n"
+            "Erasures, deletions, revocations, public keys, page groups and exclusions are\n"
+            "carried forward from the newest backup.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
             "Exits with 3 if the backup is incomplete or was modified.\n",
         ARG_OPTIONS(options),
