@@ -15,6 +15,8 @@ export function decode(r) {
   if (body[0] === 0x1f && body[1] === 0x8b) body = zlib.gunzipSync(body)
   if (body.subarray(0, 5).toString() === 'data=') {
     body = Buffer.from(decodeURIComponent(body.subarray(5).toString()), 'base64')
+  } else if (r.query.get('compression') === 'base64') {
+    body = Buffer.from(body.toString(), 'base64')
   }
   return body
 }

@@ -2,7 +2,7 @@
 //
 // Success is 200 alone. Every 4xx loses the batch, 429 too; 5xx is tried again after 3 s and more, with the Retry-After
 // that CORS exposes; a network error is tried three times more. Bodies are gzip sent as text/plain, plain JSON behind a
-// preflight, and forms of base64.
+// preflight, and base64 in a form or, in newer releases, as plain text.
 import assert from 'node:assert/strict'
 import { inBrowser, withPage } from './browser.mjs'
 import { sleep, until } from './server.mjs'
@@ -60,7 +60,7 @@ async function shapes(t, page, { burst, pad, atOnce, judge }) {
   await t.untilAcknowledged(all.length)
   t.wants(all)
   assert.ok(t.requests.every((r) => r.headers.origin), 'all of it from another origin')
-  const config = t.proxy.requests.filter((r) => r.path === `/array/${t.token}/config.js`)
+  const config = t.proxy.requests.filter((r) => r.path.replace(/\.js$/, '') === `/array/${t.token}/config`)
   assert.ok(config.length > 0 && config.every((r) => r.status === 200), 'its configuration is ours')
   judge(t.requests)
 }
@@ -79,8 +79,9 @@ shape('gzip as text/plain, the rest by beacon on leaving', {}, {
 shape('no compression: JSON behind a preflight, base64 beacons', { disable_compression: true }, {
   burst: 8, pad: 20, atOnce: true, judge(all) {
     assert.ok(all.some((r) => !gzip(r) && type(r) === 'application/json'))
-    const form = all.find((r) => type(r) === 'application/x-www-form-urlencoded')
-    assert.ok(form && beacon(form) && form.body.toString().startsWith('data='))
+    const encoded = all.find((r) => r.query.get('compression') === 'base64')
+    assert.ok(encoded && beacon(encoded))
+    assert.match(encoded.body.toString(), type(encoded) === 'text/plain' ? /^[\w+/]+=*$/ : /^data=/)
   },
 })
 shape('one request an event, by XMLHttpRequest', { request_batching: false, api_transport: 'XHR' }, {
