@@ -5,6 +5,7 @@ reason of the end record; cut is True when the connection ended without one.
 """
 import json
 import socket
+import time
 import urllib.parse
 
 RECORDS = {
@@ -19,6 +20,7 @@ OPTIONAL = {"last_event_id", "detail"}
 class Follower:
     def __init__(self, server, sse=False, timeout=30, unix=False, last_event_id=None, rcvbuf=None, **query):
         self.sse = sse
+        self.timeout = timeout
         self.after = query.get("after") or ""
         self.cursor = query.get("after")  # where to go on
         self.events, self.records, self.frames = [], [], []
@@ -87,15 +89,19 @@ class Follower:
             self.feed(b"")
 
     def until(self, condition):
+        """Heartbeats reset the socket's timeout, so the time since the last event has the same limit."""
+        progress = time.monotonic()
         while not condition(self):
-            assert not self.closed, (self.end, self.cut, len(self.events))
+            count = len(self.events)
+            assert not self.closed, (self.end, self.cut, count)
+            assert time.monotonic() - progress < self.timeout, f"nothing but heartbeats after {count} events"
             self.read()
+            if len(self.events) > count:
+                progress = time.monotonic()
         return self
 
     def until_closed(self):
-        while not self.closed:
-            self.read()
-        return self
+        return self.until(lambda f: f.closed)
 
     def until_caught_up(self):
         return self.until(lambda f: f.caught_up is not None)
