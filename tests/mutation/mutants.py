@@ -13,6 +13,7 @@ PYTEST = ["PYTHON", "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider"]
 SERVER = ["build/tallyman"]
 BOTH = [*SERVER, "build/tallyman-engine"]
 NOTICED = r"^(FAILED|ERROR) "
+FIRST_FAILURE = "CMOCKA_TEST_ABORT=1"  # for programs in which each failing case waits for a minute
 
 
 def pytest(*words):
@@ -25,7 +26,7 @@ def engine(*words):
 
 
 def unit(path, *variables):
-    return [f"build/unit/{path}"], ["env", *variables, f"build/unit/{path}"], r"\[  FAILED  \]|ensure"
+    return [f"build/unit/{path}"], ["env", *variables, f"build/unit/{path}"], r"\[  FAILED  \]|error: Failure!|ensure"
 
 
 def crash(*words):
@@ -104,8 +105,8 @@ SUITES = {
     "api status": unit("api/test_manage_status"),
     "cors": unit("http/test_routes_cors"),
     "verdict": unit("events/clickhouse/test_clickhouse"),
-    "runner": unit("events/delivery/test_runner"),
-    "isolation of rows": unit("events/delivery/test_isolate"),
+    "runner": unit("events/delivery/test_runner", FIRST_FAILURE),
+    "isolation of rows": unit("events/delivery/test_isolate", FIRST_FAILURE),
     "mutation model": engine("tests/blackbox/capture/test_mutation_model.py", "-m", "not slow"),
     "mutation restore": engine("tests/blackbox/capture/test_mutation_recovery.py", "-k", "restore_beside"),
     "rejected": pytest("tests/blackbox/capture/test_rejected.py"),
@@ -190,6 +191,7 @@ SUITES = {
     "copy order": pytest("tests/blackbox/artifact/test_artifact_strace.py", "-k", "read_back"),
     "engine damage": engine("tests/blackbox/server/test_engine_damage.py", "-k", "reported_until or brings_back or restored_one",
                             "-m", "not slow"),
+    "recovered deletions": engine("tests/blackbox/server/test_engine_damage.py", "-k", "brings_back_nothing"),
     "reused name": engine("tests/blackbox/server/test_engine_damage.py", "-k", "hide_a_loss"),
     "backup offsite": pytest("tests/blackbox/server/test_backup_offsite.py", "-k", "only_the or race or retention or lost_file"),
     "backup order": pytest("tests/blackbox/server/test_backup.py", "-k", "is_synced"),
@@ -1428,7 +1430,9 @@ MUTANTS = [
      [("src/events/reconcile/causes.c", 'day < p->left.first_day && ', '')],
      ["oldest days"]),
     ("delivery-to-a-replaced-table", "events leave the queue for a table that another connection refused",
-     [("src/events/clickhouse/clickhouse_table.c", 'a->changes++;', '')],
+     [("src/events/clickhouse/clickhouse_table.c", 'a->changes++;', ''),
+      # The periodic probe would sometimes come first, and hide the fault.
+      ("src/events/reconcile/reconcile.c", "s->target->adoption->changes +=", "s->target->adoption->changes += 0 &&")],
      ["replaced table"]),
     ("wait-without-a-count", "wait succeeds although ClickHouse has lost events",
      [("src/api/operations/wait.c", "reconcile_soon(RECONCILE_CHANGES);", "")], ["reconciliation"]),
@@ -1651,7 +1655,9 @@ MUTANTS = [
     ("recovery-across-a-restore", "a backup with other events in the same blocks counts as complete",
      [("src/backup/recover.c", "s->same_blocks = shared == 1;", "s->same_blocks = true;")], ["engine damage"]),
     ("recovery-of-deleted-projects", "a recovery gives a deleted project's events to a new one of its name",
-     [("src/events/parts/guard_repair.c", "created_ms, 0)", "0, 0)")], ["engine damage"]),
+     [("src/events/parts/guard_repair.c", "event_id >= below_id,", "1,")], ["recovered deletions"]),
+    ("recovery-of-earlier-deletions", "the same for a deletion by a release that recorded no ID bound",
+     [("src/events/parts/guard_repair.c", "created_ms, 0)", "0, 0)")], ["recovered deletions"]),
     ("new-part-clears-a-loss", "a new part with a lost one's name is taken for that part",
      [("src/events/parts/inventory.c", " && part_fingerprint(v->data, p) == loss->fingerprint", "")], ["reused name"]),
     ("new-part-is-a-source", "a broken part is deleted because a new one has its name",

@@ -169,6 +169,7 @@ def test_delivery_stops_once_any_connection_finds_another_table(start, clickhous
     site.deliver([event("ann"), event("bob")])
     copy_table(clickhouse, "tallyman", "eu")
     site.cli("erase", "ann", "--yes")
+    server.settle()  # or the check that follows an erasure finds the other table first
     clickhouse.sql(f"EXCHANGE TABLES {TABLE} AND eu.events_v2")
     assert "sinks adopt" in site.failure("GET", "event-retention/preview?days=1")
     site.send(event("cat"))

@@ -157,7 +157,8 @@ def test_events_that_a_slow_clock_has_dated_outlive_the_retention(server):
     deliver_aged(site, [100])
     server.cli("event-retention", "set", site.name, "--days", "90", "--yes", check=0)
     restart_with_clock(server, -200 * DAY)
-    young = site.deliver(users(3))
+    site.send(*(young := users(3)))
+    server.settle()
     restart_with_clock(server, 0)
     assert (retention(site), visible(site)) == ("active", uuids(young))
     assert site.call("preview-event-retention", "event-retention/preview?days=90", 200)["events"] == 0

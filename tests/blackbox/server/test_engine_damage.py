@@ -8,7 +8,7 @@ import pytest
 from capture_world import Far
 from conftest import tallyman
 from live_files import live_paths
-from mutation_client import TABLE, Client
+from mutation_client import TABLE, Client, edit_database
 from person_client import Persons, event
 from stored_text import holders
 from test_backup_offsite import Remote
@@ -206,7 +206,8 @@ def test_a_new_part_with_the_same_name_does_not_hide_a_loss(site, workdir, notic
     else:
         cut(shutil.copytree(broken, workdir / "part"))
         (workdir / "part").rename(site.table() / "detached" / f"broken-on-start_{broken.name}")
-    site.run("engine", "check", code=3)
+    # The count of events would report the loss too, but a recovery needs to know the part.
+    assert json.loads(site.server.cli("engine", "check", "--json", check=3).stdout)["lost_parts"] == 1
     assert LOST in site.problems() and "no rows are lost" not in site.server.log
 
 
@@ -248,7 +249,8 @@ def test_a_physical_erasure_removes_abandoned_copies(site):
 
 
 @pytest.mark.costly
-def test_recovery_brings_back_nothing_that_was_deleted(site):
+@pytest.mark.parametrize("has_id_bound", [True, False], ids=["current", "earlier release"])
+def test_recovery_brings_back_nothing_that_was_deleted(site, has_id_bound):
     gone, reused = Client(site.server, site.sql), Client(site.server, site.sql)
     for client in gone, reused:
         client.capture(distinct_id="old")
@@ -268,15 +270,19 @@ def test_recovery_brings_back_nothing_that_was_deleted(site):
         assert site.request("DELETE", f"/api/v1/projects/{client.name}").status == 204
     site.run("project", "create", reused.name)
     site.stop()
+    if not has_id_bound:
+        edit_database(site.server, "UPDATE project_deletions SET purged_below = 0")
     for part in site.parts():
         shutil.rmtree(part)
     for mutation in site.table().glob("mutation_*.txt"):
         if "project" in mutation.read_text():
             mutation.unlink()
+    logged = len(site.server.log)
     site.start()
     assert "may still be missing" in site.recover(code=3)
     site.expect(bob=10)
     assert site.sql(f"SELECT DISTINCT project, distinct_id FROM {TABLE} WHERE is_deleted = 0") == f"{site.name}\tbob"
+    assert "reason: the deletion of project" not in site.server.log[logged:]  # nothing returned even for a moment
 
     assert LOST in site.problems()
     site.run("engine", "accept-loss", "--yes")
