@@ -176,7 +176,10 @@ class Mistakes:
 
     def alarms(self):
         """The reports of missing events. The warning has no time here, because each start repeats it for a day."""
-        return set(re.findall(r"^.*engine_events_lost.*|events_removed.*", self.logs(), re.MULTILINE))
+        logs = self.logs()
+        warnings = re.findall(r"events_removed: (.*?): .*?: (.*?)\. ", logs)
+        assert len(warnings) == logs.count("events_removed")
+        return {*re.findall(r"^.*engine_events_lost.*", logs, re.MULTILINE), *warnings}
 
     def check_alarms(self):
         assert self.alarms() <= self.excused
@@ -194,7 +197,10 @@ class Mistakes:
     def end_absence(self):
         self.deliver()
         wait_for(lambda: force_check(self.server), lambda: problems(self.server))
-        self.excused = self.alarms()
+        # The log can lack a warning for a minute, and has a changed count only after a start.
+        warnings = {(each["subject"], each["detail"]) for each in problems(self.server)
+                    if each["code"] == "events_removed"}
+        self.excused = self.alarms() | warnings
         self.switch_pipelines("resume")
 
     def detach(self, project):
