@@ -91,7 +91,9 @@ MORE_QUERIES = [
     "SELECT toString(toDateTime(0)), toDate(toDateTime(toUnixTimestamp(timestamp))), count() FROM events "
     "GROUP BY ALL ORDER BY ALL",
     "SELECT count() FROM events WHERE event = 'none'", "SELECT missing FROM events",
-    "SELECT toUInt8(event) FROM events", "DESCRIBE events", "SHOW TABLES", *FASTER, *OTHERS]
+    # Parsing an empty text fails with the same code as a lost connection.
+    "SELECT toUInt8(event) FROM events WHERE event = ''", "SELECT toUInt8('')",
+    "SELECT toUInt8(event) FROM events WHERE event != ''", "DESCRIBE events", "SHOW TABLES", *FASTER, *OTHERS]
 
 
 def visits(rng, first, count):
