@@ -3,6 +3,7 @@
 Exit codes are not enough: the server restarts a child that fails, and tests kill servers. The reports are taken from
 standard error, which the children inherit, because the sandbox would refuse to open a `log_path`.
 """
+import os
 import re
 import subprocess
 
@@ -24,7 +25,7 @@ def scan(source, output):
 class WatchedProcess(subprocess.Popen):
     def __init__(self, *args, **options):
         path = getattr(options.get("stderr"), "name", None)
-        if isinstance(path, str) and path not in logs:
+        if isinstance(path, str) and os.path.isfile(path) and path not in logs:
             logs[path] = open(path, "rb")
         super().__init__(*args, **options)
 
@@ -41,8 +42,10 @@ def pytest_configure():
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport():
     result = (yield).get_result()
-    for path, log in logs.items():
+    for path, log in list(logs.items()):
         scan(path, log.read())
+        if not os.path.exists(path):
+            logs.pop(path).close()
     if reports:
         result.outcome = "failed"
         # The report comes last, where the summary of a suite shows it. Captured output would follow it.
