@@ -57,9 +57,11 @@ static bool is_word_byte(char c)
 
 static bool has_word(struct slice text, struct slice word)
 {
-    for (size_t i = 0, end = word.len; end <= text.len; i++, end++) {
-        if (slice_starts(slice_from(text, i), word) && (i == 0 || !is_word_byte(text.ptr[i - 1])) &&
-            (end == text.len || !is_word_byte(text.ptr[end]))) {
+    const char *end = text.ptr + text.len, *at = text.ptr;
+
+    for (; at < end && (at = memmem(at, (size_t)(end - at), word.ptr, word.len)) != NULL; at++) {
+        if ((at == text.ptr || !is_word_byte(at[-1])) &&
+            (at + word.len == end || !is_word_byte(at[word.len]))) {
             return true;
         }
     }
