@@ -291,6 +291,8 @@ def make_server(workdir, request):
         if request.node.get_closest_marker("no_engine"):
             kw["env"] = {"TALLYMAN_ENGINE": "off", **(kw.get("env") or {})}
         server = Server(workdir / name, *args, **kw)
+        if server.data.parent.is_mount():  # a log on a test's small disk would lose lines, and keep it mounted
+            server.log_path = workdir / "serve.log"
         servers.append(server)
         return server.start() if start else server
 

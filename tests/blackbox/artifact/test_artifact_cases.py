@@ -563,7 +563,6 @@ def wait_for_spare(server):
 def on_small_disk(small_disk, make_server, workdir):  # noqa: F811
     server = make_server(*ALONE, "--generation-bytes", "1MiB", "--upload-share-project", "100", env={**ENV, **UNTRACED},
                          name=str(small_disk / "data"), start=False)
-    server.log_path = workdir / "serve.log"
     wait_for_spare(server.start())
     return Cases(server, workdir)
 
@@ -676,7 +675,6 @@ def test_T23_a_start_on_the_last_blocks(small_disk, make_server, workdir):
     """Proves: however little is free when a server starts (blocks of 1 KiB: a page of SQLite's index may get only a part of its own), it
     runs and answers, and takes uploads when there is space."""
     server = make_server(*ALONE, "--generation-bytes", "1MiB", env={**ENV, **UNTRACED}, name=str(small_disk / "data"), start=False)
-    server.log_path = workdir / "serve.log"
     world = Cases(server.start(), workdir)
     file = world.finish(world.make(os.urandom(1000)))
     for kib in range(4, 15, 2):

@@ -21,7 +21,6 @@ from conftest import BINARY, Server, tallyman
 from live_files import live_contents
 from tracer import wrapper
 from waiting import wait_for
-from world import SANITIZED
 
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 BACKOFF_MS = "200"
@@ -129,8 +128,6 @@ class World:
         if injects and "--concurrency" not in args:
             command += ["--concurrency", "1"]  # strace counts calls by thread
             command = wrapper(self.workdir / "trace", *injects, paths=paths, calls=calls) + command
-            if SANITIZED:  # LeakSanitizer does not work under ptrace
-                env["ASAN_OPTIONS"] = os.environ.get("ASAN_OPTIONS", "") + ":detect_leaks=0"
         self.ready = (self.log if self.log_path.exists() else "").count(READY)
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=env, **more)

@@ -30,7 +30,6 @@ def full(small_disk, make_server, workdir, far):  # noqa: F811
     down = [True]
     far.faults = [lambda _: Error(210) if down[0] else None]
     server = make_server(*SMALL, "--clickhouse-url", far.url, name=str(small_disk / "data"), start=False)
-    server.log_path = workdir / "serve.log"
     world = Capture(server.start(), workdir)
     world.disk, world.down, world.sink = small_disk, down, far
     yield world

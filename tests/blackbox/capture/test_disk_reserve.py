@@ -24,7 +24,6 @@ def server(small_disk, make_server, workdir):  # noqa: F811
     # min_free_bytes as in examples/tallyman.json: it applies only to uploads.
     server = make_server("--generation-bytes", "1MiB", "--min-free-bytes", "100GiB",
                          name=str(small_disk / "data"), start=False)
-    server.log_path = workdir / "serve.log"
     yield server.start()
     server.stop()
 

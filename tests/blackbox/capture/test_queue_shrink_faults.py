@@ -51,7 +51,6 @@ def test_a_released_queue_migrates_on_a_disk_without_space(small_disk, make_serv
 @on_tmpfs
 def test_a_conversion_waits_for_space_instead_of_filling_the_disk(small_disk, make_server, workdir):  # noqa: F811
     server = make_server(*SMALL, name=str(small_disk / "data"), start=False)
-    server.log_path = workdir / "serve.log"
     client = Client(server.start())
     server.stop()
     make_older(server, 8, 17)

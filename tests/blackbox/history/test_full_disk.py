@@ -93,7 +93,6 @@ def test_L14_L16_L23_a_full_disk(full):
     with open(ballast, "wb") as file:
         file.write(b"\xff" * (6 << 20))
     server = full.make(*GENERATION, name=str(full.disk / "data"), start=False)
-    server.log_path = full.workdir / "serve.log"
     server.start()
     refused = [append_until_refused(full, 20000)]
     assert_full_but_alive(full)
@@ -130,7 +129,6 @@ def test_L14_a_first_start_on_a_full_disk(full):
     """Proves: a start that cannot even make its directory says so and exits 1, and succeeds on the same place when there is space."""
     fill(full.disk / "ballast")
     server = full.make(*GENERATION, name=str(full.disk / "data"), start=False)
-    server.log_path = full.workdir / "serve.log"
     server.start(wait=False)
     wait_for(lambda: server.process.poll() is not None or "listening" in server.log, lambda: server.log)
     if server.process.poll() is None:
@@ -159,7 +157,6 @@ def test_a_queue_on_a_full_disk(full):
     with open(ballast, "wb") as file:
         file.write(b"\xff" * (6 << 20))
     server = full.make(*GENERATION, "--engine", "off", name=str(full.disk / "data"), start=False)
-    server.log_path = full.workdir / "serve.log"
     server.start()
     made = server.request("POST", "/api/v1/projects", b'{"id":"demo"}', {"Content-Type": "application/json"}, unix=True)
     token = made.json["capture_token"]

@@ -445,7 +445,6 @@ def test_a_nearly_full_disk_fails_the_run_but_not_the_server(make_server, remote
             os.posix_fallocate(filler.fileno(), 0, free() - size)
 
     server = make_server(name=str(small_disk / "data"), start=False)
-    server.log_path = workdir / "serve.log"
     server.start()
     append(server, "first")
     remote.backup(server.data)

@@ -153,7 +153,6 @@ def test_a_filling_disk_is_reported_before_writes_are_refused(make_server, small
         return {p["code"] for p in server.get("/api/v1/status", unix=True).json["problems"]}
 
     server = make_server(name=str(small_disk / "data"), start=False)
-    server.log_path = workdir / "serve.log"
     server.start()
     wait_for(lambda: codes() == set())
     disk = os.statvfs(small_disk)

@@ -98,8 +98,7 @@ def test_switched_off(make_server, how):
 def test_a_kernel_without_it(make_server, workdir):
     """The server works all the same, and says what is missing."""
     injects = ("landlock_create_ruleset:error=EOPNOTSUPP", "seccomp:error=EINVAL")
-    env = {**ENV, "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":detect_leaks=0"} if SANITIZED else ENV
-    server = make_server(env=env, wrapper=wrapper(workdir / "trace", *injects, calls="landlock_create_ruleset,seccomp"))
+    server = make_server(env=ENV, wrapper=wrapper(workdir / "trace", *injects, calls="landlock_create_ruleset,seccomp"))
     said = status(server)["sandbox"]
     assert (said["wanted"], said["landlock"], said["seccomp"]) == (True, 0, False)
     assert said["detail"] == "Landlock: Operation not supported; seccomp: Invalid argument"

@@ -4,6 +4,7 @@ wrapper() is for Server(wrapper=...): with -D the server stays our own child, so
 sent to it are real. Attached() hooks a running server for a while; leaving it takes the fault away. An inject expression counts
 by thread: `when=3` is the third such call of each thread.
 """
+import os
 import pathlib
 import re
 import subprocess
@@ -27,7 +28,8 @@ def options(trace, injects, paths, calls, text):
 
 def wrapper(trace, *injects, paths=(), calls=CALLS, text=32):
     """text: bytes of a buffer that the trace shows."""
-    return [*options(trace, injects, paths, calls, text), "-D", "-qq"]
+    no_leak_check = f"ASAN_OPTIONS={os.environ.get('ASAN_OPTIONS', '')}:detect_leaks=0"  # it fails under ptrace
+    return [*options(trace, injects, paths, calls, text), "-E", no_leak_check, "-D", "-qq"]
 
 
 class Attached:
