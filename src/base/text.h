@@ -78,4 +78,9 @@ static inline struct slice text_shorten(struct slice text, size_t bytes_max)
     return slice_of(text.ptr, bytes_max);
 }
 
+static inline bool text_has(struct slice text, const char *part)
+{
+    return text.len != 0 && memmem(text.ptr, text.len, part, strlen(part)) != NULL;
+}
+
 #endif

@@ -7,11 +7,6 @@
 #define TAR_MAGIC_AT       257u
 #define BINARY_CHECK_BYTES 512u
 
-static bool contains(struct slice text, const char *part)
-{
-    return memmem(text.ptr, text.len, part, strlen(part)) != NULL;
-}
-
 /* The text from the field's value onwards, or an empty slice. The object may be cut off. */
 static struct slice field(struct slice object, const char *name)
 {
@@ -81,11 +76,11 @@ static const char *check_other(const char *name, struct slice text, enum import_
         return "binary data in an unknown format; if it is Brotli, give it a name that ends in .br";
     }
     bool named_csv = strcasestr(base, ".csv") != NULL || strcasestr(base, ".tsv") != NULL;
-    if (!named_csv && (contains(text, "\n{\n") || contains(text, "\n[\n"))) {
+    if (!named_csv && (text_has(text, "\n{\n") || text_has(text, "\n[\n"))) {
         return "JSON with other text before it; remove that text";
     }
     /* A damaged first line does not cost the other lines. */
-    *out = !named_csv && (contains(text, "\n{\"") || contains(text, "\n{ ")) ? IMPORT_LINES
+    *out = !named_csv && (text_has(text, "\n{\"") || text_has(text, "\n{ ")) ? IMPORT_LINES
                                                                              : IMPORT_CSV;
     return NULL;
 }
@@ -130,12 +125,12 @@ static bool may_have_records(struct slice text, bool whole)
     const char *newline = memchr(text.ptr, '\n', text.len);
 
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
-        if (contains(text, names[i])) {
+        if (text_has(text, names[i])) {
             return true;
         }
     }
     return !whole &&
-           (newline == NULL || !contains(slice_from(text, (size_t)(newline - text.ptr) + 1), "\n"));
+           (newline == NULL || !text_has(slice_from(text, (size_t)(newline - text.ptr) + 1), "\n"));
 }
 
 static const char *check_json(struct slice text, bool whole, enum import_format *out)
@@ -179,7 +174,7 @@ const char *import_format_detect(const char *name, struct slice start, enum impo
     }
     /* A title above a table may start with a bracket too. */
     bool is_title =
-        is_array(text) && text.len > 1 && ascii_alnum_or(text.ptr[1], "") && !contains(text, "\n{");
+        is_array(text) && text.len > 1 && ascii_alnum_or(text.ptr[1], "") && !text_has(text, "\n{");
     if (slice_starts(text, SLICE("{")) || (is_array(text) && !is_title)) {
         return check_json(text, start.len < IMPORT_FORMAT_START_BYTES, out);
     }
@@ -190,5 +185,5 @@ bool import_format_has_cr_lines(struct slice start)
 {
     struct slice text = slice_trim(start);
 
-    return !contains(text, "\n") && (contains(text, "}\r") || contains(text, ",\r"));
+    return !text_has(text, "\n") && (text_has(text, "}\r") || text_has(text, ",\r"));
 }

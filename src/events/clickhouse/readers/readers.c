@@ -4,6 +4,7 @@
 
 #include "base/log.h"
 #include "base/problem.h"
+#include "base/text.h"
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/clickhouse/clickhouse_internal.h"
@@ -394,11 +395,6 @@ static int connect_reader(struct setup *s, int64_t id, struct clickhouse **out, 
     return r;
 }
 
-static bool mentions(struct slice sql, const char *text)
-{
-    return sql.len != 0 && memmem(sql.ptr, sql.len, text, strlen(text)) != NULL;
-}
-
 int reader_open(struct readers *all, const char *project, struct slice sql,
                 const atomic_bool *cancel, struct clickhouse **out, struct err *e)
 {
@@ -411,12 +407,12 @@ int reader_open(struct readers *all, const char *project, struct slice sql,
     if (r != 0) {
         return r;
     }
-    s.reads_sessions = mentions(sql, SESSION_PARTS_VIEW);
+    s.reads_sessions = text_has(sql, SESSION_PARTS_VIEW);
     s.db = store_reader_db(store);
     r = load_account(&s, project, e);
     r = r != 0 ? r : find_project(&s, &id, e);
     r = r != 0 ? r : connect_reader(&s, id, out, e);
-    if (r == 0 && s.account.sharded && (mentions(sql, "person") || mentions(sql, "sessions"))) {
+    if (r == 0 && s.account.sharded && (text_has(sql, "person") || text_has(sql, "sessions"))) {
         r = shard_layout_check_persons(s.db, shard_count(&all->writer), e);
     }
     if (r != 0) {
