@@ -29,7 +29,7 @@ WARMUP = int(os.environ.get("WARMUP", 1 if SMOKE else 3))
 STEPS = os.environ.get("STEPS", "measure").split()
 
 LOAD_STEP = 500_000
-CORRECTIONS = 5
+CORRECTIONS = int(os.environ.get("CORRECTIONS", 5))
 Rows = list[dict[str, Any]]
 
 
