@@ -490,7 +490,10 @@ def test_a_change_made_while_the_clock_was_ahead_reaches_the_reports(engine, cha
 def test_what_is_missing_is_built_again(server, loss):
     site = server.sites.pop()
     site.send(view("lost", 100), view("bob", 100))
-    site.sql(loss.format(STORED))
+    try:
+        site.sql(loss.format(STORED))
+    except AssertionError as error:  # The server may notice the first damaged part, and empty the table meanwhile.
+        assert "Cancelled mutating parts" in str(error)
     assert site.totals() == (2, 2, 2)
     server.settle()
     site.tamper("browser = 'stored', origins = toString(['', '', '', '', '', '', 'stored', '', ''])")

@@ -397,7 +397,8 @@ def test_windows_from_after_the_backup_are_reported_and_deleted(make_server, wor
         export = Export(make_server(*server_flags(workdir), env=ENV), minio, relay)
         export.server.settle()
         export.server.cli("sinks", "pause", check=0)
-        broken = [export.create(bucket="never-worked")["id"], export.create(secret_access_key="never-worked")["id"]]
+        broken = [export.create(**{name: "never-worked"})["id"]
+                  for name in ("bucket", "secret_access_key") if name not in minio.lenient]
         pipeline = export.create()["id"]
         export.server.cli("backup", workdir / "backup", check=0)
         export.server.cli("sinks", "resume", check=0)
