@@ -56,7 +56,7 @@ def compare(name: str, external: Start, embedded: Start) -> list[float]:
 @contextlib.contextmanager
 def both(build: pathlib.Path) -> Iterator[tuple[Start, Start]]:
     """Yields what starts a server on an external ClickHouse, and what starts one on the embedded engine."""
-    kept_as = f"queries-{queries.EVENTS}-{queries.VISITORS}-{queries.IDENTIFY:g}x1"
+    kept_as = f"{queries.KEPT_AS}x1"
     with data_directory(build, kept_as) as data, data_directory(build) as copy:
         prepare(build, data)
         yield ExternalCopy(build, data, copy).serve, functools.partial(serve, build, data, "--listen", "")

@@ -30,6 +30,7 @@ STEPS = os.environ.get("STEPS", "measure").split()
 
 LOAD_STEP = 500_000
 CORRECTIONS = int(os.environ.get("CORRECTIONS", 5))
+KEPT_AS = f"queries-{EVENTS}-{VISITORS}-{IDENTIFY:g}-{CORRECTIONS}"
 Rows = list[dict[str, Any]]
 
 
@@ -96,7 +97,7 @@ def tune(server: Server) -> None:
 
 
 def prepare(stack: contextlib.ExitStack, build: pathlib.Path, months: int, program: str = "") -> Server:
-    name = f"queries-{EVENTS}-{VISITORS}-{IDENTIFY:g}x{months}{'-baseline' if program else ''}"
+    name = f"{KEPT_AS}x{months}{'-baseline' if program else ''}"
     data = stack.enter_context(data_directory(build, name))
     server = stack.enter_context(serve(build, data, "--listen", "", program=program))
 
