@@ -72,8 +72,8 @@ static void blame_shard(struct manage_query *q)
 
     if (!shards_check(&like, &result)) {
         shards_error(&result, &e);
-    } else if (q->clickhouse == 32 && !q->text.failed && !strstr(q->text.ptr, "while receiving")) {
-        return; /* what ended early is a text that the query parses, as in toUInt8('') */
+    } else if (q->clickhouse <= 33 && !q->text.failed && !strstr(q->text.ptr, "while receiving")) {
+        return; /* 32 and 33 also mean that a text in the query ended early, as in toUInt8('') */
     }
     q->clickhouse = 0;
     manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, e.text);

@@ -46,8 +46,8 @@ void shards_init(struct shards *shards, struct clickhouse_options *all, const ch
 
 bool shards_may_have_failed(int code)
 {
-    /* A lost connection, a timeout, a network error, no connection, no replica that is current. */
-    return code == 32 || code == 209 || code == 210 || code == 279 || code == 369;
+    /* A lost connection (32, 33), a timeout, a network error, no connection, no current replica. */
+    return code == 32 || code == 33 || code == 209 || code == 210 || code == 279 || code == 369;
 }
 
 void shards_put_statement(struct buf *out, struct slice sql, const char *cluster)

@@ -6,7 +6,7 @@ from both_engines import EAGER
 from conftest import free_port, tallyman, verify
 from mutation_client import TABLE
 from person_client import identify
-from real_shards import CLUSTER, RealShards, cluster_entry
+from real_shards import CLUSTER, LossyLink, RealShards, cluster_entry
 from session_checks import stored_events
 from shard_site import BUILD_SECONDS, Site, crowd, retry_now, uuids
 from waiting import wait_for
@@ -320,3 +320,18 @@ def test_the_embedded_engine_s_events_are_copied_to_shards(make_server, workdir)
         server.settle(seconds=BUILD_SECONDS)
         check_all(site, change_and_delete(site, events, deleted) + queued)
         assert shards.each("SELECT count() FROM q.persons") == ["48"] * 3
+
+
+@pytest.mark.costly
+def test_a_lost_connection_to_a_healthy_shard_is_not_blamed_on_the_query(start):
+    site = start(2)
+    with LossyLink(site.shards[1]) as link:
+        site.shards.install_readers(site.server, link.reroute)
+        retry_now(site.server)
+        events = site.deliver(crowd())
+        site.check_events(events)
+        link.marker, query = b"session_id", {"sql": "SELECT uuid, session_id FROM events"}
+        for link.allowed in (0, 1, 3, 40, 200, 600, 1000):  # between packets, and within their headers and data
+            assert "the connection to a shard was lost" in site.failure("POST", "query", query), link.allowed
+        link.marker = None
+        site.check_events(events)

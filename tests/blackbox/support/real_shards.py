@@ -3,8 +3,12 @@ import concurrent.futures
 import contextlib
 import os
 import pathlib
+import select
 import signal
+import socket
+import socketserver
 import subprocess
+import threading
 
 from real_clickhouse import RealClickHouse
 
@@ -58,6 +62,42 @@ class Shard(RealClickHouse):
             yield
         finally:
             self.start()
+
+
+class LossyLink(socketserver.ThreadingTCPServer):
+    """Forwards to a shard's native port. After a query with `marker`, it passes `allowed` bytes back and closes."""
+
+    daemon_threads = True  # ClickHouse keeps idle connections
+
+    def __init__(self, shard):
+        super().__init__(("127.0.0.1", 0), None)
+        self.shard, self.marker, self.allowed = shard, None, 0
+
+    def __enter__(self):
+        threading.Thread(target=self.serve_forever).start()
+        return self
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+    def reroute(self, xml):
+        return xml.replace(f"<port>{self.shard.tcp_port}<", f"<port>{self.server_address[1]}<")
+
+    def finish_request(self, client, _):
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.shard.tcp_port)) as upstream:
+            sent, passed = b"", 0
+            while message := (source := select.select([client, upstream], [], [])[0][0]).recv(1 << 16):
+                if source is client:
+                    sent += message if self.marker else b""
+                    upstream.sendall(message)
+                elif not self.marker or self.marker not in sent:
+                    client.sendall(message)
+                else:
+                    client.sendall(message[:max(self.allowed - passed, 0)])
+                    passed += len(message)
+                    if passed >= self.allowed:
+                        client.shutdown(socket.SHUT_WR)
 
 
 class RealShards(list):
