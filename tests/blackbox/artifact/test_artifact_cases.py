@@ -40,7 +40,7 @@ import warnings
 
 import pytest
 from artifact_raw import door, own  # noqa: F401 (fixtures)
-from artifact_raw import ALONE, MIB, UNKNOWN, UNTRACED, Cases, Raw, attached, b64, chunked, head_of, read_all, read_answer, tree, usual, words
+from artifact_raw import ALONE, MIB, UNKNOWN, Cases, Raw, attached, b64, chunked, head_of, read_all, read_answer, tree, usual, words
 from artifact_world import BODY, ENV, TUS, Artifacts, blake3
 from conftest import ROOT, free_port
 from real_nginx import Nginx
@@ -561,7 +561,7 @@ def wait_for_spare(server):
 
 
 def on_small_disk(small_disk, make_server, workdir):  # noqa: F811
-    server = make_server(*ALONE, "--generation-bytes", "1MiB", "--upload-share-project", "100", env={**ENV, **UNTRACED},
+    server = make_server(*ALONE, "--generation-bytes", "1MiB", "--upload-share-project", "100", env=ENV,
                          name=str(small_disk / "data"), start=False)
     wait_for_spare(server.start())
     return Cases(server, workdir)
@@ -674,7 +674,7 @@ def test_T23_a_full_disk(small_disk, make_server, workdir):  # noqa: F811
 def test_T23_a_start_on_the_last_blocks(small_disk, make_server, workdir):
     """Proves: however little is free when a server starts (blocks of 1 KiB: a page of SQLite's index may get only a part of its own), it
     runs and answers, and takes uploads when there is space."""
-    server = make_server(*ALONE, "--generation-bytes", "1MiB", env={**ENV, **UNTRACED}, name=str(small_disk / "data"), start=False)
+    server = make_server(*ALONE, "--generation-bytes", "1MiB", env=ENV, name=str(small_disk / "data"), start=False)
     world = Cases(server.start(), workdir)
     file = world.finish(world.make(os.urandom(1000)))
     for kib in range(4, 15, 2):

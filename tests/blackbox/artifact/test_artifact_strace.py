@@ -104,7 +104,7 @@ def check_receipt_order(trace, id, answer):
 def door(tmp_path_factory):
     """One server for all that leaves it as it was; without a deliverer."""
     path = tmp_path_factory.mktemp("door")
-    server = Server(path / "data", "--no-deliver", "--min-free-bytes", "1", env={**ENV, **(traced() or {})}).start()
+    server = Server(path / "data", "--no-deliver", "--min-free-bytes", "1", env=ENV).start()
     world = Artifacts(server, path)
     world.traces = 0
     yield world
@@ -128,7 +128,7 @@ def injected(trace):
 def test_what_is_told_is_durable_first(make_server, workdir):
     """Proves: 201, an offset and a receipt leave only after the syncs they rest on have returned, each in its order."""
     trace = workdir / "trace"
-    server = make_server("--no-deliver", "--min-free-bytes", "1", env={**ENV, **(traced() or {})}, start=False)
+    server = make_server("--no-deliver", "--min-free-bytes", "1", env=ENV, start=False)
     server.wrapper = [*wrapper(trace, calls=CALLS, text=2000), "-y"]
     world = Artifacts(server.start(), workdir)
     line = world.line()
@@ -179,7 +179,7 @@ def test_what_is_told_is_durable_first(make_server, workdir):
 def test_an_open_believes_only_the_device(make_server, workdir):
     """Proves: after a crash the saved state is synced and its cache dropped before it is read, and what is behind it is cut, and the
     cut synced, before a byte is added."""
-    server = make_server("--no-deliver", "--min-free-bytes", "1", env={**ENV, **(traced() or {})})
+    server = make_server("--no-deliver", "--min-free-bytes", "1", env=ENV)
     world = Artifacts(server, workdir)
     file = world.new(content(5))
     world.create(file)
@@ -343,7 +343,7 @@ def test_no_space_keeps_what_was_written(door):
 
 @pytest.fixture
 def delivering(make_server, workdir):
-    world = Artifacts(make_server("--min-free-bytes", "1", env={**ENV, **(traced() or {})}), workdir)
+    world = Artifacts(make_server("--min-free-bytes", "1", env=ENV), workdir)
     world.wait_deliver()
     return world
 

@@ -12,7 +12,7 @@ import signal
 import time
 
 import pytest
-from capture_world import TABLE, Capture, Queue, traced
+from capture_world import TABLE, Capture, Queue
 from conftest import batch, event
 from engine_world import Engine, row
 from tracer import Attached, parse, wrapper
@@ -29,7 +29,7 @@ def make_world(make_server, workdir):
     worlds = []
 
     def make(*args, trace=None, names=("demo",)):
-        server = make_server("--engine", "off", *args, env=traced(), start=False)
+        server = make_server("--engine", "off", *args, start=False)
         if trace is not None:
             server.wrapper = wrapper(trace, calls=CALLS, text=1000000)
         world = Capture(server.start(), workdir, *names)
@@ -485,7 +485,7 @@ def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workd
 @pytest.mark.integration
 def test_the_servers_engine_takes_faults_of_its_disk_for_an_unknown_outcome(make_server, workdir):
     """Proves: when the engine cannot sync a part, the insert is not taken for delivered: the events stay queued and come again."""
-    world = Capture(make_server(env=traced()), workdir)
+    world = Capture(make_server(), workdir)
     world.wait_connected()
     world.put(5)
     world.wait_delivered()

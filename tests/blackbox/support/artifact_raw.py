@@ -4,7 +4,6 @@ Requests carry an Origin: whatever an answer of /files says, it has CORS, the ex
 """
 import base64
 import contextlib
-import os
 import re
 import socket
 
@@ -13,15 +12,12 @@ from artifact_world import BODY, ENV, TUS, Artifacts
 from conftest import Server
 from live_files import live_paths
 from tracer import Attached
-from world import SANITIZED
 
 MIB = 1 << 20
 UNKNOWN = "0123456789abcdef0123456789abcdef"
 PAGE = "https://page.example"
 EXPOSED = {"location", "upload-offset", "upload-length", "upload-metadata", "upload-expires", "tus-resumable", "tus-version", "tus-extension",
            "tus-max-size", "tus-checksum-algorithm", "artifact-receipt", "retry-after", "upload-defer-length", "upload-concat"}
-# LeakSanitizer does not work under ptrace.
-UNTRACED = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":detect_leaks=0"} if SANITIZED else {}
 ALONE = ("--no-deliver", "--min-free-bytes", "1")
 
 
@@ -158,7 +154,7 @@ def chunked(*pieces):
 def door(tmp_path_factory):
     """One server for all that leaves it as it was; without a deliverer."""
     path = tmp_path_factory.mktemp("cases")
-    server = Server(path / "data", *ALONE, env={**ENV, **UNTRACED}).start()
+    server = Server(path / "data", *ALONE, env=ENV).start()
     world = Cases(server, path)
     try:
         yield world
@@ -175,7 +171,7 @@ def door(tmp_path_factory):
 def own(make_server, workdir):
     """A server of the test's own: own(*flags)."""
     def make(*args, start=True, **kw):
-        return Cases(make_server(*(args or ALONE), env={**ENV, **UNTRACED}, start=start, **kw), workdir)
+        return Cases(make_server(*(args or ALONE), env=ENV, start=start, **kw), workdir)
     return make
 
 

@@ -1,5 +1,4 @@
 """A server in trouble, and what is believed about it: the server, its ledger, its history, and traces of its calls."""
-import os
 import pathlib
 
 from conftest import BINARY, batch, event, verify
@@ -32,9 +31,7 @@ class World:
         if injects:
             self.traced = self.trace()
             kw["wrapper"] = wrapper(self.traced, *injects, paths=paths)
-        # LeakSanitizer does not work under ptrace.
-        env = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":detect_leaks=0"} if SANITIZED else None
-        self.server = self.make_server("--no-deliver", *args, start=start, name=name, env=env, **kw)
+        self.server = self.make_server("--no-deliver", *args, start=start, name=name, **kw)
         return self.server
 
     def attached(self, *injects, paths=()):
