@@ -69,7 +69,7 @@ class Site(Persons):
     def parts(self, name="events_v2"):
         """Oldest first, without the query table's progress."""
         found = [p for p in self.table(name).iterdir()
-                 if (p / "primary.cidx").exists() and not p.name.startswith(("21", "tmp"))]
+                 if (p / "primary.cidx").exists() and not p.name.startswith(("21", "tmp", "delete_tmp"))]
         return sorted(found, key=lambda p: [int(n) for n in p.name.split("_")[1:]])
 
     def run(self, *args, code=0):
