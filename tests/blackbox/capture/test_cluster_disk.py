@@ -132,7 +132,8 @@ def wait_for_beats(instance, count):
 
 
 def offers(postgres):
-    return postgres.sql("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ShareLock'").split()
+    """The connections that have made an offer. A node keeps its last one when it becomes active."""
+    return set(postgres.sql("SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ShareLock'").split())
 
 
 def test_a_full_node_serves_only_while_no_standby_can(instance, postgres):
@@ -152,9 +153,10 @@ def test_a_full_node_serves_only_while_no_standby_can(instance, postgres):
     assert instance.active() is c and b.status["cluster"]["state"] == "standby"
     instance.capture(client)
 
+    earlier = offers(postgres)
     d = instance.node("d")
     instance.compare(c, d)
-    wait_for(lambda: offers(postgres), "an offer")
+    wait_for(lambda: offers(postgres) - earlier, "an offer from d")
     d.process.send_signal(signal.SIGSTOP)  # its connection and its lock remain
     assert c.stop() == 0
     wait_for(lambda: b.status["cluster"]["state"] == "active", "the full standby to take over")
