@@ -1,4 +1,4 @@
-# Patroni for a Tallyman cluster. The file is the same on all three servers; names, addresses and
+# Patroni 4 for a Tallyman cluster. The file is the same on all three servers; names, addresses and
 # passwords come from the environment. See docs/operations/patroni.md.
 scope: tallyman
 
@@ -11,7 +11,7 @@ bootstrap:
     maximum_lag_on_syncnode: 67108864
     maximum_lag_on_failover: 1099511627776
     check_timeline: true
-    ttl: 10
+    ttl: 20
     loop_wait: 1
     retry_timeout: 4
     postgresql:

@@ -56,3 +56,14 @@ end_group()
     fi
     group_pid=
 }
+
+# The first source of this machine's apt that carries its own release, in either of apt's two forms.
+mirror()
+{
+    release=$(. /etc/os-release && echo "$VERSION_CODENAME")
+    cat /etc/apt/sources.list.d/*.sources 2>/dev/null | awk -v suite="$release" '
+        /^URIs:/ { uri = $2 }
+        /^Suites:/ { for (i = 2; i <= NF; i++) if ($i == suite) { print uri; exit } }'
+    cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list 2>/dev/null | sed 's/\[[^]]*\]//' |
+        awk -v suite="$release" '$1 == "deb" && $3 == suite { print $2; exit }'
+}

@@ -61,14 +61,27 @@ def test_a_replica_that_missed_writes_is_not_promoted(postgres, instance):
     instance.check()
 
 
-def test_the_most_advanced_replica_is_promoted_after_a_restart_of_patroni(postgres, instance):
-    """Patroni 3.0 then lets any replica confirm. With synchronous_node_count 1, this test loses batches."""
-    primary, lagging = postgres.primary, min(postgres.roles()[1])
+def test_a_restart_of_patroni_keeps_the_synchronous_replicas(postgres, instance):
+    """Patroni 3.0 then let any replica confirm, including one that it would not promote."""
+    primary, names = postgres.primary, postgres.sql("SHOW synchronous_standby_names")
+    assert names.startswith("2 (")
     postgres.processes[primary].kill()
     postgres.processes[primary].wait(30)
+    log = postgres.root / f"{primary}.log"
+    log.write_text("")
     postgres.start(primary)
-    wait_for(lambda: postgres.sql("SHOW synchronous_standby_names") == "*", "Patroni to rewrite the setting")
+    wait_for(lambda: log.read_text().count("the leader with the lock") >= 3, "three cycles")
+    assert postgres.sql("SHOW synchronous_standby_names") == names and 'changed to "*"' not in log.read_text()
+    instance.append()
+    instance.check()
+
+
+def test_the_most_advanced_replica_is_promoted(postgres, instance):
+    """Any replica may confirm here. With synchronous_node_count 1, only the lagging one would be a candidate."""
+    primary, lagging = postgres.primary, min(postgres.roles()[1])
     postgres.processes[primary].send_signal(signal.SIGSTOP)
+    postgres.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
+    postgres.sql("SELECT pg_reload_conf()")
     receiver = [int(postgres.sql("SELECT pid FROM pg_stat_wal_receiver", lagging))]
     send_signal(receiver, signal.SIGSTOP)
     postgres.sql("SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_replication"
@@ -82,11 +95,15 @@ def test_the_most_advanced_replica_is_promoted_after_a_restart_of_patroni(postgr
     assert postgres.primary != lagging
 
 
-def test_a_primary_that_resumes_after_a_failover_rejoins(postgres, instance):
+@pytest.mark.parametrize("suspended", ["machine", "database"])
+def test_a_primary_that_resumes_after_a_failover_rejoins(postgres, instance, suspended):
+    """While only the database hangs, Patroni waits in a query. Version 3.0.2 then takes the new leader's key."""
     old = postgres.primary
     with instance.load():
         instance.wait_for_appends()
         pids = postgres.freeze(old)
+        if suspended == "database":
+            postgres.processes[old].send_signal(signal.SIGCONT)
         wait_for(lambda: postgres.roles()[0] not in (None, old), "a new leader")
         instance.wait_for_appends()
         send_signal(pids, signal.SIGCONT)

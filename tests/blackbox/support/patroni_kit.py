@@ -16,7 +16,6 @@ from tests.blackbox.support.real_postgres import Postgres
 from tests.blackbox.support.waiting import wait_for
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-PATRONI = pathlib.Path("/usr/bin/patroni")
 ETCD = "etcd=3.4.16"
 SERVERS = range(3)
 
@@ -52,8 +51,9 @@ class Patroni(Postgres):
     """`processes` holds each server's Patroni, and `primary` the leader as of the last `wait_until_healthy`."""
 
     def __init__(self, shared_buffers: str = "16MB", wal_mib: int = 1, parent: str = "/var/tmp") -> None:
-        if not PATRONI.exists():
-            raise RuntimeError("Patroni is not installed; run scripts/setup patroni")
+        if not shutil.which("patroni"):
+            raise RuntimeError("Patroni's libraries are not installed; run scripts/setup patroni")
+        self.package = subprocess.check_output([ROOT / "scripts/patroni"], text=True, timeout=600).strip()
         install = [str(ROOT / "scripts/conda-install"), "etcd", ETCD]
         self.etcd_program = subprocess.check_output(install, text=True, timeout=600).strip() + "/etcd"
         super().__init__(wal_mib=wal_mib, parent=parent)
@@ -74,6 +74,7 @@ class Patroni(Postgres):
             shutil.rmtree(self.root)
 
     def create(self) -> None:
+        shutil.copytree(self.package, self.root / "usr", symlinks=True)  # postgres may not reach the checkout
         self.start_etcd()
         # Patroni merges the files of a directory. The second one changes nothing about replication.
         (self.root / "config").mkdir()
@@ -118,12 +119,13 @@ class Patroni(Postgres):
                      "POSTGRESQL_BIN_DIR": self.bin, "POSTGRESQL_DATA_DIR": self.root / str(n),
                      "POSTGRESQL_PGPASS": self.root / f"{n}.pgpass", "RESTAPI_USERNAME": "patroni",
                      **{f"{role}_PASSWORD": self.secret for role in ("SUPERUSER", "REPLICATION", "RESTAPI")}}
-        return {"PATH": os.defpath, **{f"PATRONI_{name}": str(value) for name, value in variables.items()}}
+        return {"PATH": os.defpath, "PYTHONPATH": str(self.root / "usr/lib/python3/dist-packages"),
+                **{f"PATRONI_{name}": str(value) for name, value in variables.items()}}
 
     def start(self, n: int) -> None:
         with open(self.root / f"{n}.log", "ab") as log:
-            self.processes[n] = subprocess.Popen([PATRONI, self.root / "config"], stdout=log, stderr=log,
-                                                 **{**self.as_owner, "env": self.environment(n)})
+            self.processes[n] = subprocess.Popen([self.root / "usr/bin/patroni", self.root / "config"], stdout=log,
+                                                 stderr=log, **{**self.as_owner, "env": self.environment(n)})
 
     def start_replicas(self) -> None:
         """Starts every server that is not running. Patroni rebuilds those that were destroyed."""
@@ -137,8 +139,8 @@ class Patroni(Postgres):
         return dict(call(self.etcd_port, "/v3/kv/range", {"key": key}).get("kvs", [{}])[0])
 
     def patronictl(self, *args: str) -> str:
-        return subprocess.check_output(["/usr/bin/patronictl", "-c", self.root / "config/1-example.yml", *args],
-                                       env=self.environment(0), text=True, timeout=180)
+        command = [f"{self.root}/usr/bin/patronictl", "-c", f"{self.root}/config/1-example.yml", *args]
+        return subprocess.check_output(command, env=self.environment(0), text=True, timeout=180)
 
     def roles(self) -> tuple[int | None, set[int]]:
         """The leader, and the replicas that Patroni may promote."""
