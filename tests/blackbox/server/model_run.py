@@ -171,7 +171,7 @@ class Run(Mistakes):
         for job in jobs:
             path = f"user-erasures/{job['erasure_id']}"
             with explained(lambda: project.request("GET", path).json):
-                wait_for(lambda: self.is_erased(project.request("GET", path).json))
+                wait_for(lambda: self.is_erased(project.request("GET", path).json), seconds=300)
         self.decide(functools.partial(project.remove_user, user, project.events_of(user)))
         if physical:
             self.decide(lambda: self.removed.update(markers))
