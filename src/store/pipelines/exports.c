@@ -74,11 +74,13 @@ int export_run_reopen(void *run, struct store *s, struct err *e)
 int export_run_close(void *run, struct store *s, struct err *e)
 {
     struct export_run *w = run;
+    int64_t now_ms = (int64_t)os_clock_real_ms();
 
-    /* Any mark taken after the window's end will do, so a backlog waits for delivery only once. */
-    if (w->marked_ms < w->end_ms) {
+    /* Any mark taken after the window's end will do, so a backlog waits for delivery only once.
+     * A mark from the future was taken with a wrong clock, and would hold back all newer events. */
+    if (w->marked_ms < w->end_ms || w->marked_ms > now_ms) {
         w->mark = s->next_id - 1;
-        w->marked_ms = (int64_t)os_clock_real_ms();
+        w->marked_ms = now_ms;
     }
     return export_run_reopen(w, s, e);
 }

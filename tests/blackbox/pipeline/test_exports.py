@@ -194,6 +194,16 @@ def test_late_events_go_to_a_later_window_that_is_split_into_files(external):
     assert [(run["rows"], run["files"]) for run in external.runs() if run["rows"]] == [(1, 1), (70, 2)]
 
 
+def test_new_events_are_exported_after_a_window_was_closed_with_the_clock_ahead(external):
+    first = external.capture()
+    external.create()
+    external.check_exported([first])
+    external.server.stop()
+    edit_database(external.server, "UPDATE export_runs SET marked_ms = marked_ms + 20 * 86400000")
+    external.server.start()
+    external.check_exported([first, external.capture()])
+
+
 @pytest.mark.parametrize("after", ["off", "on"], ids=["by-uuid", "migrated"])
 @pytest.mark.costly
 def test_a_window_continues_from_the_cursor_of_a_release(make_server, workdir, minio, after):
