@@ -112,6 +112,7 @@ static int write_next(struct export_step *x, struct buf *text, struct err *e)
         return r;
     }
     r = export_next_file(x, &file, e);
+    r = r != 0 ? r : pipeline_check_current(x->run, e);
     if (r == ERR_CHECKSUM_MISMATCH) {
         r = start_again(x, e);
     } else if (r == 0 && file.rows > 0) {

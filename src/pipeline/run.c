@@ -130,8 +130,7 @@ int pipeline_commit(struct pipeline_run *run, worker_job_fn *job, void *ctx, str
     return r;
 }
 
-/* Returns 0 if the pipeline may send now. */
-static int check_current(struct pipeline_run *run, struct err *e)
+int pipeline_check_current(struct pipeline_run *run, struct err *e)
 {
     enum { UNCHANGED, KEY_VALID, COLUMNS };
     const struct pipeline *p = &run->row;
@@ -165,7 +164,7 @@ static void close_channel(struct pipeline_run *run)
 int pipeline_request(struct pipeline_run *run, const struct relay_request *request,
                      struct net_answer *response, struct err *e)
 {
-    int r = check_current(run, e);
+    int r = pipeline_check_current(run, e);
 
     *response = (struct net_answer){0};
     if (r != 0) {
@@ -232,7 +231,7 @@ static int step_if_due(struct pipeline_run *run, struct err *e)
         return err_set(e, ERR_UNSUPPORTED, "this version does not know the pipeline's kind");
     }
     int r = open_secrets(run, kind, e);
-    r = r != 0 ? r : check_current(run, e);
+    r = r != 0 ? r : pipeline_check_current(run, e);
     if (r != 0) {
         return r;
     }

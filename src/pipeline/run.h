@@ -52,8 +52,10 @@ struct pipeline_kind {
     int (*step)(struct pipeline_run *run, struct err *e);
 };
 
-/* Sends a request through the relay (see relay_exchange). Returns ERR_GONE instead if the pipeline
- * was changed, paused or deleted since the step began, or has lost its grant. */
+/* ERR_GONE: the pipeline was changed, paused or deleted since the step began, or lost its grant.
+ * Call it after reading ClickHouse, whose table may be incomplete during a pause. */
+int pipeline_check_current(struct pipeline_run *run, struct err *e) MUST_CHECK;
+/* Sends a request through the relay (see relay_exchange), unless pipeline_check_current fails. */
 int pipeline_request(struct pipeline_run *run, const struct relay_request *request,
                      struct net_answer *response, struct err *e) MUST_CHECK;
 /* Runs a store job, which may be NULL, and waits for it. ERR_GONE: the pipeline is deleted. */

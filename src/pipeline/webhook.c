@@ -348,6 +348,9 @@ static int send_page(struct turn *t, const struct page *page, struct err *e)
 {
     bool sent = false;
 
+    if (page->from_clickhouse && pipeline_check_current(t->run, e) != 0) {
+        return e->code;
+    }
     for (size_t next = 0; next < page->count;) {
         /* A small remainder would cost a request and a commit, so it joins the next page. */
         bool remainder = page->more && page->count - next < batch_size(t, page, 0) / 2;

@@ -183,7 +183,8 @@ class Project(Export, Persons):
         keys = {row[0] for row in rows}
         assert len(keys - self.resent) == sum(row[0] not in self.resent for row in rows)
         assert set(rows) <= self.versions
-        assert self.model.events.keys() - self.optional - self.misdated <= keys
+        missing = self.model.events.keys() - self.optional - self.misdated - keys
+        assert not missing, f"the export of {self.name} lacks {sorted(missing)}"
 
 
 def version(row):
