@@ -344,8 +344,10 @@ static int send_next(struct turn *t, const struct page *page, size_t *next, stru
     return r;
 }
 
-static int send_page(struct turn *t, const struct page *page, struct err *e)
+static int send_page(struct turn *t, const struct page *page, uint64_t read_ns, struct err *e)
 {
+    /* Past items give way to new ones. Reading the rest again takes at most a tenth of the time. */
+    uint64_t end_ns = page->past ? os_clock_mono_ns() + TURN_NS + 10 * read_ns : UINT64_MAX;
     bool sent = false;
 
     if (page->from_clickhouse && pipeline_check_current(t->run, e) != 0) {
@@ -355,7 +357,7 @@ static int send_page(struct turn *t, const struct page *page, struct err *e)
         /* A small remainder would cost a request and a commit, so it joins the next page. */
         bool remainder = page->more && page->count - next < batch_size(t, page, 0) / 2;
 
-        if ((next > 0 && remainder) || (sent && is_stale(page))) {
+        if ((next > 0 && remainder) || (sent && (is_stale(page) || os_clock_mono_ns() > end_ns))) {
             return CONTINUE;
         }
         int r = send_next(t, page, &next, e);
@@ -375,6 +377,7 @@ static int read_and_send(struct turn *t, struct err *e)
     const struct webhook_cursor *cursor = &t->progress.cursor;
     struct pipeline_run *run = t->run;
     struct page page = page_after(t, &cursor->after);
+    uint64_t started_ns = os_clock_mono_ns();
 
     page.through = cursor->batch_end.text[0] != '\0' ? cursor->batch_end : cursor->through;
     page.items_max = t->batch_max * (1 + PAGE_ITEMS_MIN / t->batch_max);
@@ -401,7 +404,7 @@ static int read_and_send(struct turn *t, struct err *e)
             pipeline_set_error(run, "");
         }
     }
-    r = r != 0 ? STOP : send_page(t, &page, e);
+    r = r != 0 ? STOP : send_page(t, &page, os_clock_mono_ns() - started_ns, e);
     page_free(&page);
     return r;
 }

@@ -531,6 +531,28 @@ def test_a_replay_sends_only_the_current_revisions(start, receiver):
 
 
 @pytest.mark.integration
+def test_a_replay_to_a_slow_receiver_lets_new_events_pass(start, receiver):
+    client, passed = Client(start()), threading.Event()
+
+    def respond(items):
+        if items[0]["data"]["event"] == "new":
+            passed.set()
+        passed.wait(0.2)
+        return 204
+
+    past = [item["uuid"] for item in client.capture_all([{"event": "past"}] * 200)]
+    client.server.settle()
+    receiver.respond = respond
+    hook = Hook(client, receiver.url)
+    hook.do("replay", 202)
+    wait_for(lambda: receiver.items)
+    new = client.capture("new")
+    wait_for(lambda: passed.is_set() and "replay" not in hook.show())
+    received = [item["data"]["uuid"] for item in receiver.items]
+    assert [key for key in received if key != new] == past and new in received[:-1]
+
+
+@pytest.mark.integration
 def test_background_work_waits_for_a_starting_engine_without_a_warning(start, receiver):
     server = start("--receipts-max", "1", "--receipts-min-age-ms", "1s")
     client, doomed = Client(server), Client(server)
