@@ -356,7 +356,7 @@ static const struct field pipeline[] = {
           .nullable = true),
     FIELD(INT, "attempts", "Consecutive failed attempts"),
     FIELD(TIME, "next_attempt_at", "When the backoff ends", .nullable = true),
-    FIELD(TIME, "last_success_at", "When it last delivered", .nullable = true),
+    FIELD(TIME, "last_success_at", "When a request last succeeded", .nullable = true),
     FIELD(TEXT, "creator", "The name of the key whose rights it uses"),
     FIELD(TIME, "created_at", "When it was created"),
     EXPORT_FIELDS,

@@ -285,7 +285,7 @@ int webhook_start_replay(struct sqlite3 *db, int64_t pipeline, const struct webh
         SQL_ARGS(SQL_INT(pipeline), SQL_CSTR(range->after.text), SQL_CSTR(range->through.text)), e);
 
     if (r == 0 && sqlite3_changes(db) == 0) {
-        return err_set(e, ERR_CONFLICT, "the previous replay has not finished");
+        return err_set(e, ERR_CONFLICT, "the previous replay has not finished; wait, or cancel it");
     }
     return r;
 }
