@@ -26,7 +26,7 @@ AR ?= ar
 CCACHE := $(shell command -v ccache)
 PREFIX ?= /usr/local
 
-VERSION := 0.5.0
+VERSION := 0.6.0
 REVISION := $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
 WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
