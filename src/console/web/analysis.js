@@ -17,9 +17,17 @@ const LIST = new Intl.ListFormat('en');
 
 /** @param {string} project @param {string} hint */
 export const noEventsYet = (project, hint) =>
-  div('card', empty('No events yet', hint, !isShared && link('Connect an SDK', `projects/${project}/setup`, 'button primary')));
+  div(
+    'card',
+    empty(
+      'No events yet',
+      hint,
+      !isShared && link('Connect an SDK', `projects/${project}/setup`, 'button primary'),
+    ),
+  );
 
-export const nothingFound = () => empty('No matching events', 'Try a longer period or fewer filters.');
+export const nothingFound = () =>
+  empty('No matching events', 'Try a longer period or fewer filters.');
 
 /** What each report last showed. @type {Map<string, { controls?: Element, result: Element[] }>} */
 const shown = new Map();
@@ -27,7 +35,8 @@ const shown = new Map();
 export const forgetResults = () => shown.clear();
 
 /** @param {string} project @param {string} name @param {Element} output @param {Element} [controls] */
-export const rememberResult = (project, name, output, controls) => shown.set(`${project}/${name}`, { controls, result: [...output.children] });
+export const rememberResult = (project, name, output, controls) =>
+  shown.set(`${project}/${name}`, { controls, result: [...output.children] });
 
 /**
  * An inert copy that stands in for a report while it loads.
@@ -35,26 +44,48 @@ export const rememberResult = (project, name, output, controls) => shown.set(`${
  */
 export function lastResult(project, name, withControls) {
   const last = shown.get(`${project}/${name}`);
-  const copies = last && [withControls ? last.controls : undefined, ...last.result].map((element) => element?.cloneNode(true));
-  return [copies && h('div', { class: 'stack', inert: true, 'aria-hidden': 'true' }, copies), loading()];
+  const copies =
+    last &&
+    [withControls ? last.controls : undefined, ...last.result].map((element) =>
+      element?.cloneNode(true),
+    );
+  return [
+    copies && h('div', { class: 'stack', inert: true, 'aria-hidden': 'true' }, copies),
+    loading(),
+  ];
 }
 
 /** @param {Json} result @param {Content} [links] */
-export const footnote = ({ exclusions, delivery: { pending, quarantined = 0, error } }, links) => div('footnote',
-  div('muted',
-    exclusions.length > 0 && `This project excludes some ${LIST.format(exclusions)} from its reports. `,
-    pending > quarantined && `${count(pending - quarantined, 'event')} not included yet. ${error ? `${error} ` : ''}`,
-    quarantined > 0 && `${count(quarantined, 'event')} in quarantine and not included.`),
-  links);
+export const footnote = ({ exclusions, delivery: { pending, quarantined = 0, error } }, links) =>
+  div(
+    'footnote',
+    div(
+      'muted',
+      exclusions.length > 0 &&
+        `This project excludes some ${LIST.format(exclusions)} from its reports. `,
+      pending > quarantined &&
+        `${count(pending - quarantined, 'event')} not included yet. ${error ? `${error} ` : ''}`,
+      quarantined > 0 && `${count(quarantined, 'event')} in quarantine and not included.`,
+    ),
+    links,
+  );
 
 /** @param {string} project @param {Json} result */
-const footLinks = (project, { sql }) => div('row', can('project:manage') && link('Exclusions and page groups', `projects/${project}/setup`),
-  sql && link('Open as SQL', withParams(`query/${project}`, { sql })));
+const footLinks = (project, { sql }) =>
+  div(
+    'row',
+    can('project:manage') && link('Exclusions and page groups', `projects/${project}/setup`),
+    sql && link('Open as SQL', withParams(`query/${project}`, { sql })),
+  );
 
 /** @param {Json} result @param {Update} [update] */
-export const sampleNote = ({ sample_share: share }, update) => share < 1 && div('footnote',
-  div('muted', `Estimated from a sample of ${Number((100 * share).toPrecision(3))}% of persons.`),
-  update && !isShared && button('Count exactly', () => update({ exact: '1' })));
+export const sampleNote = ({ sample_share: share }, update) =>
+  share < 1 &&
+  div(
+    'footnote',
+    div('muted', `Estimated from a sample of ${Number((100 * share).toPrecision(3))}% of persons.`),
+    update && !isShared && button('Count exactly', () => update({ exact: '1' })),
+  );
 
 /**
  * A page that shows the result of one operation for the parameters in the URL.
@@ -78,13 +109,23 @@ export function analysis(signal, project, page) {
 
   /** @param {Element} region @param {Content[]} content */
   function redraw(region, ...content) {
-    const focused = region.contains(document.activeElement) && document.activeElement?.getAttribute('data-control');
+    const focused =
+      region.contains(document.activeElement) &&
+      document.activeElement?.getAttribute('data-control');
     replace(region, ...content);
-    if (focused) /** @type {HTMLElement | null} */ (region.querySelector(`[data-control="${CSS.escape(focused)}"]`))?.focus();
+    if (focused)
+      /** @type {HTMLElement | null} */ (
+        region.querySelector(`[data-control="${CSS.escape(focused)}"]`)
+      )?.focus();
   }
 
   /** @param {URLSearchParams} params */
-  const requestOf = (params) => ({ ...period(params), ...filterFields(params), ...page.request(params), exact: params.has('exact') || undefined });
+  const requestOf = (params) => ({
+    ...period(params),
+    ...filterFields(params),
+    ...page.request(params),
+    exact: params.has('exact') || undefined,
+  });
 
   /** @param {boolean} [fresh] Whether to repeat an unchanged request. @param {boolean} [quiet] Whether to hide that it loads. */
   async function load(fresh, quiet) {
@@ -97,32 +138,75 @@ export function analysis(signal, project, page) {
     const body = JSON.stringify(request);
     if (!quiet && !output.querySelector('.loading')) output.append(loading());
     try {
-      const result = !fresh && latest?.body === body ? latest.result : await (page.load ?? report)(project, page.operation, request, current);
+      const result =
+        !fresh && latest?.body === body
+          ? latest.result
+          : await (page.load ?? report)(project, page.operation, request, current);
       if (current.aborted) return;
       latest = { body, result };
-      redraw(output, sampleNote(result, update), page.render(result, params, update, request), footnote(result, footLinks(project, result)));
+      redraw(
+        output,
+        sampleNote(result, update),
+        page.render(result, params, update, request),
+        footnote(result, footLinks(project, result)),
+      );
       rememberResult(project, page.operation, output, controls);
       // Analyses are too costly to repeat, except while a project waits for its first event.
-      if (!result.delivery.last_success) timer = setTimeout(() => signal.aborted || load(true, true), WAITING_REFRESH_MS);
+      if (!result.delivery.last_success)
+        timer = setTimeout(() => signal.aborted || load(true, true), WAITING_REFRESH_MS);
     } catch (error) {
       if (current.aborted) return;
-      replace(output, failure(error, () => load(true)),
-        params.has('exact') && button('Allow a sample', () => update({ exact: '' })));
+      replace(
+        output,
+        failure(error, () => load(true)),
+        params.has('exact') && button('Allow a sample', () => update({ exact: '' })),
+      );
     }
   }
 
   function draw() {
     const params = routeParams();
-    const addFilter = () => askFilter(signal, project, { title: 'Add a filter', profiles: !isShared, ...page.filters },
-      (filter) => update(filterAddition(params, filter)));
+    const addFilter = () =>
+      askFilter(
+        signal,
+        project,
+        { title: 'Add a filter', profiles: !isShared, ...page.filters },
+        (filter) => update(filterAddition(params, filter)),
+      );
     const picker = periodPicker(signal, project, params, update);
-    picker.append(named('refresh', button('Refresh', () => load(true))));
-    if (can('project:manage')) picker.append(named('save', button('Save', () => saveReport(project, page.operation, requestOf))));
-    redraw(controls,
-      params.has('saved') && div('row', h('h2', {}, params.get('saved')), button('Close saved report', () => update({ saved: '', limit: '' }), 'switch')),
-      div('toolbar', div('row', named('filter', button('Add filter', addFilter)),
-        filterChips(filtersIn(params, 'filter', 'person'), page.filters.labels, update), page.status), picker),
-      page.controls?.(params, update));
+    picker.append(
+      named(
+        'refresh',
+        button('Refresh', () => load(true)),
+      ),
+    );
+    if (can('project:manage'))
+      picker.append(
+        named(
+          'save',
+          button('Save', () => saveReport(project, page.operation, requestOf)),
+        ),
+      );
+    redraw(
+      controls,
+      params.has('saved') &&
+        div(
+          'row',
+          h('h2', {}, params.get('saved')),
+          button('Close saved report', () => update({ saved: '', limit: '' }), 'switch'),
+        ),
+      div(
+        'toolbar',
+        div(
+          'row',
+          named('filter', button('Add filter', addFilter)),
+          filterChips(filtersIn(params, 'filter', 'person'), page.filters.labels, update),
+          page.status,
+        ),
+        picker,
+      ),
+      page.controls?.(params, update),
+    );
     load();
   }
 

@@ -30,7 +30,10 @@ export const can = (...scopes) => scopes.some((scope) => caller.scopes.includes(
 export const projectPath = (project) => `/api/v1/projects/${encodeURIComponent(project)}`;
 
 /** @param {string} path @param {Options} options */
-export async function request(path, { method = 'GET', query = {}, body, signal, allow, accept } = {}) {
+export async function request(
+  path,
+  { method = 'GET', query = {}, body, signal, allow, accept } = {},
+) {
   const url = new URL(path, location.origin);
   for (const [name, value] of Object.entries(query)) {
     if (value != null && value !== '') url.searchParams.set(name, String(value));
@@ -38,13 +41,16 @@ export async function request(path, { method = 'GET', query = {}, body, signal, 
   const token = isShared ? null : localStorage.getItem(TOKEN_KEY);
   const headers = {
     ...(isShared ? { Authorization: `Bearer ${sharedKey}` } : { 'X-Tallyman-CSRF': token ?? '' }),
-    Accept: accept ?? '*/*', ...(body ? { 'Content-Type': 'application/json' } : {}),
+    Accept: accept ?? '*/*',
+    ...(body ? { 'Content-Type': 'application/json' } : {}),
   };
   const text = typeof body === 'object' ? JSON.stringify(body) : body;
   const credentials = isShared ? 'omit' : 'same-origin';
-  const response = await fetch(url, { method, headers, credentials, signal, body: text }).catch(() => {
-    throw new Error('The server did not respond. Check that it is running.');
-  });
+  const response = await fetch(url, { method, headers, credentials, signal, body: text }).catch(
+    () => {
+      throw new Error('The server did not respond. Check that it is running.');
+    },
+  );
   if (response.ok || response.status === allow) return response;
   const signingIn = path === SESSION && method === 'POST';
   if (response.status === 401 && !signingIn && token && token === localStorage.getItem(TOKEN_KEY)) {
@@ -52,7 +58,9 @@ export async function request(path, { method = 'GET', query = {}, body, signal, 
     dispatchEvent(new Event('sessionend'));
   }
   const error = await response.json().catch(() => ({}));
-  throw new Error(error.message ?? `The server responded with status ${response.status}.`, { cause: response.status });
+  throw new Error(error.message ?? `The server responded with status ${response.status}.`, {
+    cause: response.status,
+  });
 }
 
 export const keepsNumbers = 'rawJSON' in JSON;
@@ -77,7 +85,8 @@ export async function api(path, options) {
 }
 
 /** For responses that hold users' data. @param {string} path @param {Options} [options] @returns {Promise<Json>} */
-export const apiExact = async (path, options) => parseExact(await (await request(path, options)).text());
+export const apiExact = async (path, options) =>
+  parseExact(await (await request(path, options)).text());
 
 /** @param {string} path @param {Json} [body] */
 export const post = (path, body) => api(path, { method: 'POST', body });
@@ -87,7 +96,8 @@ export const runSql = (project, sql, signal, params) =>
   apiExact(`${projectPath(project)}/query`, { method: 'POST', body: { sql, params }, signal });
 
 /** @param {string} project @param {string} name @param {Json} body @param {AbortSignal} signal */
-export const report = (project, name, body, signal) => api(`${projectPath(project)}/${name}`, { method: 'POST', body, signal });
+export const report = (project, name, body, signal) =>
+  api(`${projectPath(project)}/${name}`, { method: 'POST', body, signal });
 
 /** An SQL string literal. @param {string} text */
 export const quote = (text) => `'${text.replace(/['\\]/g, '\\$&')}'`;
@@ -95,7 +105,9 @@ export const quote = (text) => `'${text.replace(/['\\]/g, '\\$&')}'`;
 /** The projects that the caller can open. @param {AbortSignal} signal @returns {Promise<Json[]>} */
 export async function listProjects(signal) {
   const { projects } = await api('/api/v1/projects', { signal });
-  return projects.filter((/** @type {Json} */ { id }) => can('instance:admin') || id === caller.project);
+  return projects.filter(
+    (/** @type {Json} */ { id }) => can('instance:admin') || id === caller.project,
+  );
 }
 
 /** @param {{ code: string } | { key: string }} credential */

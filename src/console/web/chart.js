@@ -23,7 +23,12 @@ export function groupBy(rows, keyOf) {
 function roundUp(value) {
   if (value <= 0) return 0;
   const unit = 10 ** Math.floor(Math.log10(value));
-  return unit * ([1, 1.2, 1.6, 2, 3, 4, 6, 8].find((step) => step * unit >= value && (unit > 1 || step % 1 === 0)) ?? 10);
+  return (
+    unit *
+    ([1, 1.2, 1.6, 2, 3, 4, 6, 8].find(
+      (step) => step * unit >= value && (unit > 1 || step % 1 === 0),
+    ) ?? 10)
+  );
 }
 
 /**
@@ -43,47 +48,94 @@ function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) 
   const low = below && -Math.max(below, above);
   const high = below ? above && -low : Math.max(least, above) || (format ? 1 : 2);
   const y = (/** @type {number} */ value) => (100 * (high - value)) / (high - low);
-  const style = (/** @type {number} */ index) => (series[index].labels ? 'earlier' : `series-${index}`);
+  const style = (/** @type {number} */ index) =>
+    series[index].labels ? 'earlier' : `series-${index}`;
 
   /** @param {number[]} values */
-  const trace = (values) => values.map((value, at) =>
-    (Number.isFinite(value) ? `${Number.isFinite(values[at - 1]) ? 'L' : 'M'}${xs[at]} ${y(value)}h0` : '')).join('');
+  const trace = (values) =>
+    values
+      .map((value, at) =>
+        Number.isFinite(value)
+          ? `${Number.isFinite(values[at - 1]) ? 'L' : 'M'}${xs[at]} ${y(value)}h0`
+          : '',
+      )
+      .join('');
 
   const lines = series.map(({ values, labels: earlier }, index) => {
     const end = earlier || unfinished < 0 ? values.length : unfinished;
     const finished = values.slice(0, end);
     const filled = index === 0 && series.length <= 2 && end > 0 && finished.every(Number.isFinite);
-    return svg('g', { class: style(index) },
+    return svg(
+      'g',
+      { class: style(index) },
       filled && svg('path', { class: 'area', d: `${trace(finished)}V${y(0)}H${xs[0]}Z` }),
       end > 0 && svg('path', { class: xs.length > 1 ? 'line' : 'line dot', d: trace(finished) }),
-      end < values.length && svg('path', { class: end > 0 ? 'line unfinished' : 'line dot',
-        d: trace(values.map((value, at) => (at < end - 1 ? NaN : value))) }));
+      end < values.length &&
+        svg('path', {
+          class: end > 0 ? 'line unfinished' : 'line dot',
+          d: trace(values.map((value, at) => (at < end - 1 ? NaN : value))),
+        }),
+    );
   });
   const columns = xs.map((x, at) => {
     const left = at ? (xs[at - 1] + x) / 2 : 0;
     const right = at + 1 < xs.length ? (xs[at + 1] + x) / 2 : 100;
     const rows = series.flatMap((each, index) =>
-      (Number.isFinite(each.values[at]) ? [[style(index), each.labels?.[at] ?? each.name, (format ?? number)(each.values[at])]] : []));
-    return svg('rect', { x: left, width: right - left, height: 100, 'data-tip': JSON.stringify([labels[at], rows]) });
+      Number.isFinite(each.values[at])
+        ? [[style(index), each.labels?.[at] ?? each.name, (format ?? number)(each.values[at])]]
+        : [],
+    );
+    return svg('rect', {
+      x: left,
+      width: right - left,
+      height: 100,
+      'data-tip': JSON.stringify([labels[at], rows]),
+    });
   });
-  const summary = series.map(({ name, values }) =>
-    `${name}: peak ${(format ?? compact)(Math.max(low, ...values.filter(Number.isFinite)))}`).join('; ');
+  const summary = series
+    .map(
+      ({ name, values }) =>
+        `${name}: peak ${(format ?? compact)(Math.max(low, ...values.filter(Number.isFinite)))}`,
+    )
+    .join('; ');
 
-  return div('chart',
-    div('y-axis', [high, (high + low) / 2, low].map((value) => h('span', {}, (format ?? compact)(value)))),
-    svg('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': summary },
-      svg('path', { class: 'rules', d: 'M0 0H100M0 50H100M0 100H100' }), lines.reverse(), columns),
+  return div(
+    'chart',
+    div(
+      'y-axis',
+      [high, (high + low) / 2, low].map((value) => h('span', {}, (format ?? compact)(value))),
+    ),
+    svg(
+      'svg',
+      { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': summary },
+      svg('path', { class: 'rules', d: 'M0 0H100M0 50H100M0 100H100' }),
+      lines.reverse(),
+      columns,
+    ),
     axis,
-    series.length > 1 && div('legend', series.map(({ name }, index) => h('span', { class: style(index) }, name))));
+    series.length > 1 &&
+      div(
+        'legend',
+        series.map(({ name }, index) => h('span', { class: style(index) }, name)),
+      ),
+  );
 }
 
 /** @param {{ times: number[], series: Series[] }} chart The times are ascending, in milliseconds. */
 export function lineChart({ times, series }) {
   const span = times[times.length - 1] - times[0];
-  const [from, to] = span > 4 * 864e5 ? [0, 10] : span >= 864e5 ? [5, 16] : [11, span > 6e5 ? 16 : 19];
-  const labels = times.map((time) => new Date(time).toISOString().slice(from, to).replace('T', ' '));
+  const [from, to] =
+    span > 4 * 864e5 ? [0, 10] : span >= 864e5 ? [5, 16] : [11, span > 6e5 ? 16 : 19];
+  const labels = times.map((time) =>
+    new Date(time).toISOString().slice(from, to).replace('T', ' '),
+  );
   const axis = div('x-axis', h('span', {}, labels[0]), h('span', {}, `${labels.at(-1)} UTC`));
-  return plot({ xs: times.map((time) => (span ? (100 * (time - times[0])) / span : 50)), labels, series, axis });
+  return plot({
+    xs: times.map((time) => (span ? (100 * (time - times[0])) / span : 50)),
+    labels,
+    series,
+    axis,
+  });
 }
 
 /**
@@ -93,33 +145,61 @@ export function lineChart({ times, series }) {
  * @param {(value: number) => string} [format] For values that are not counts.
  */
 export function intervalChart(starts, interval, counts, unfinished, format) {
-  const series = counts.map((each) => (unfinished < 0 ? each
-    : { ...each, values: each.values.map((value, at) => (at > unfinished ? value || NaN : value)) }));
+  const series = counts.map((each) =>
+    unfinished < 0
+      ? each
+      : {
+          ...each,
+          values: each.values.map((value, at) => (at > unfinished ? value || NaN : value)),
+        },
+  );
   const last = starts.length - 1;
   const xs = starts.map((_, at) => (last ? (100 * at) / last : 50));
   const every = Math.ceil(starts.length / 8);
-  const ticks = starts.flatMap((start, at) => (at % every || (xs[at] > 95 && at < last) ? [] : [svg('text',
-    { x: `${xs[at]}%`, y: 13, 'text-anchor': xs[at] === 0 ? 'start' : xs[at] === 100 ? 'end' : 'middle' },
-    intervalLabel(start, interval, true))]));
-  const labels = starts.map((start, at) => `${intervalLabel(start, interval)}${at === unfinished ? ' (so far)' : ''}`);
+  const ticks = starts.flatMap((start, at) =>
+    at % every || (xs[at] > 95 && at < last)
+      ? []
+      : [
+          svg(
+            'text',
+            {
+              x: `${xs[at]}%`,
+              y: 13,
+              'text-anchor': xs[at] === 0 ? 'start' : xs[at] === 100 ? 'end' : 'middle',
+            },
+            intervalLabel(start, interval, true),
+          ),
+        ],
+  );
+  const labels = starts.map(
+    (start, at) => `${intervalLabel(start, interval)}${at === unfinished ? ' (so far)' : ''}`,
+  );
   const axis = svg('svg', { class: 'ticks', 'aria-hidden': 'true' }, ticks);
   return div('tall', plot({ xs, labels, series, least: format ? 0 : 2, unfinished, axis, format }));
 }
 
 /** A bar that fills part of its box. @param {number} share From 0 to 1. @param {number} [start] */
-export const bar = (share, start = 0) => svg('svg', { class: 'bar', 'aria-hidden': 'true' },
-  svg('rect', { x: `${100 * start}%`, width: `${100 * share}%`, height: '100%', rx: 4 }));
+export const bar = (share, start = 0) =>
+  svg(
+    'svg',
+    { class: 'bar', 'aria-hidden': 'true' },
+    svg('rect', { x: `${100 * start}%`, width: `${100 * share}%`, height: '100%', rx: 4 }),
+  );
 
 /** @param {string[]} labels @param {Series} series */
 export function barChart(labels, { name, values }) {
   const sizes = values.map((value) => value || 0);
   const low = Math.min(0, ...sizes);
   const range = Math.max(0, ...sizes) - low || 1;
-  return h('div', { class: 'bars', role: 'img', 'aria-label': `Bar chart of ${name}` }, sizes.flatMap((size, at) => [
-    h('span', {}, labels[at]),
-    bar(Math.abs(size) / range, (Math.min(0, size) - low) / range),
-    h('span', {}, Number.isFinite(values[at]) ? compact(size) : '–'),
-  ]));
+  return h(
+    'div',
+    { class: 'bars', role: 'img', 'aria-label': `Bar chart of ${name}` },
+    sizes.flatMap((size, at) => [
+      h('span', {}, labels[at]),
+      bar(Math.abs(size) / range, (Math.min(0, size) - low) / range),
+      h('span', {}, Number.isFinite(values[at]) ? compact(size) : '–'),
+    ]),
+  );
 }
 
 /** One tooltip serves all charts, so that it survives their refreshing. @param {PointerEvent} event */
@@ -129,8 +209,12 @@ function moveTooltip({ target, clientX, clientY }) {
   if (!text) return;
   /** @type {[string, string[][]]} */
   const [title, rows] = JSON.parse(text);
-  const tip = h('div', { class: 'tooltip', 'aria-hidden': 'true' }, h('strong', {}, title),
-    rows.map(([style, name, value]) => div(style, h('span', {}, name), h('strong', {}, value))));
+  const tip = h(
+    'div',
+    { class: 'tooltip', 'aria-hidden': 'true' },
+    h('strong', {}, title),
+    rows.map(([style, name, value]) => div(style, h('span', {}, name), h('strong', {}, value))),
+  );
   document.body.append(tip);
   tip.style.left = `${Math.max(4, clientX > innerWidth / 2 ? clientX - tip.offsetWidth - 16 : clientX + 16)}px`;
   tip.style.top = `${Math.max(4, clientY - tip.offsetHeight - 8)}px`;
@@ -138,4 +222,5 @@ function moveTooltip({ target, clientX, clientY }) {
 
 addEventListener('pointermove', moveTooltip);
 addEventListener('pointerdown', moveTooltip);
-for (const name of ['scroll', 'hashchange']) addEventListener(name, () => document.querySelector('.tooltip')?.remove());
+for (const name of ['scroll', 'hashchange'])
+  addEventListener(name, () => document.querySelector('.tooltip')?.remove());

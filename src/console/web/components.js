@@ -41,7 +41,8 @@ export function button(label, action, className) {
 }
 
 /** @param {Content} label @param {string} route @param {string} [className] */
-export const link = (label, route, className) => h('a', { href: `#/${route}`, class: className }, label);
+export const link = (label, route, className) =>
+  h('a', { href: `#/${route}`, class: className }, label);
 
 /** @param {string} title @param {Content} subtitle @param {Content[]} actions */
 export const pageHeader = (title, subtitle, ...actions) =>
@@ -49,25 +50,49 @@ export const pageHeader = (title, subtitle, ...actions) =>
 
 /** @param {{ title: string, note?: Content, actions?: Content }} header @param {Content[]} content */
 export const card = ({ title, note, actions }, ...content) =>
-  h('section', { class: 'card' },
-    h('header', {}, div('', h('h2', {}, title), note && div('muted', note)), actions && div('row', actions)),
-    ...content);
+  h(
+    'section',
+    { class: 'card' },
+    h(
+      'header',
+      {},
+      div('', h('h2', {}, title), note && div('muted', note)),
+      actions && div('row', actions),
+    ),
+    ...content,
+  );
 
 /** @param {string} text @param {Tone} [tone] */
 export const badge = (text, tone = 'neutral') => h('span', { class: `badge ${tone}` }, text);
 
 /** @param {[label: string, value: Content, note: Content][]} items */
 export const stats = (...items) =>
-  h('dl', { class: 'stats' }, items.map(([label, value, note]) =>
-    div('card', h('dt', {}, label), h('dd', { class: 'value' }, value), h('dd', { class: 'muted' }, note))));
+  h(
+    'dl',
+    { class: 'stats' },
+    items.map(([label, value, note]) =>
+      div(
+        'card',
+        h('dt', {}, label),
+        h('dd', { class: 'value' }, value),
+        h('dd', { class: 'muted' }, note),
+      ),
+    ),
+  );
 
 /** Leaves out empty values. @param {Record<string, Content>} items */
 export const facts = (items) =>
-  h('dl', { class: 'facts' }, Object.entries(items).flatMap(([label, value]) =>
-    (value ? [h('dt', {}, label), h('dd', {}, value)] : [])));
+  h(
+    'dl',
+    { class: 'facts' },
+    Object.entries(items).flatMap(([label, value]) =>
+      value ? [h('dt', {}, label), h('dd', {}, value)] : [],
+    ),
+  );
 
 /** Our own text, with `commands` in backticks. @param {string} text */
-export const prose = (text) => text.split('`').map((part, index) => (index % 2 ? code(part) : part));
+export const prose = (text) =>
+  text.split('`').map((part, index) => (index % 2 ? code(part) : part));
 
 /** @param {string} title @param {string} hint @param {Content} [action] */
 export const empty = (title, hint, action) =>
@@ -77,7 +102,12 @@ export const loading = () => h('div', { class: 'loading', role: 'status' }, 'Loa
 
 /** @param {unknown} error @param {() => unknown} [retry] */
 export const failure = (error, retry) =>
-  h('div', { class: 'failure', role: 'alert' }, h('p', {}, errorText(error)), retry && button('Try again', retry));
+  h(
+    'div',
+    { class: 'failure', role: 'alert' },
+    h('p', {}, errorText(error)),
+    retry && button('Try again', retry),
+  );
 
 /** @param {string} text */
 export const code = (text) => h('code', {}, text);
@@ -102,15 +132,34 @@ export function codeBlock(text) {
 export const jsonBlock = (value) => codeBlock(JSON.stringify(value, null, 2));
 
 /** Keeps the focus on the same item when rows move. @param {Json} row */
-const rowKey = (row) => JSON.stringify(row.id ?? row.uuid ?? row.event_id ?? row.package_id ?? row.person_id ?? [row.source, row.stream]);
+const rowKey = (row) =>
+  JSON.stringify(
+    row.id ??
+      row.uuid ??
+      row.event_id ??
+      row.package_id ??
+      row.person_id ?? [row.source, row.stream],
+  );
 
 /** @param {Column[]} columns @param {Json[]} rows @param {'list' | 'grid'} [kind] A list stacks on a phone. */
 export function table(columns, rows, kind = 'list') {
-  const headings = columns.map(([heading, , className]) => h('th', { class: className }, h('span', {}, heading)));
-  const body = rows.map((row) => h('tr', { 'data-key': rowKey(row) }, columns.map(([heading, cell, className]) =>
-    h('td', { class: className, 'data-label': heading }, div('', cell(row))))));
-  return h('div', { class: `table ${kind}`, tabindex: 0 },
-    h('table', {}, h('thead', {}, h('tr', {}, headings)), h('tbody', {}, body)));
+  const headings = columns.map(([heading, , className]) =>
+    h('th', { class: className }, h('span', {}, heading)),
+  );
+  const body = rows.map((row) =>
+    h(
+      'tr',
+      { 'data-key': rowKey(row) },
+      columns.map(([heading, cell, className]) =>
+        h('td', { class: className, 'data-label': heading }, div('', cell(row))),
+      ),
+    ),
+  );
+  return h(
+    'div',
+    { class: `table ${kind}`, tabindex: 0 },
+    h('table', {}, h('thead', {}, h('tr', {}, headings)), h('tbody', {}, body)),
+  );
 }
 
 /** Marks a control that gets the focus back after a redraw. @template {Element} E @param {string} name @param {E} control */
@@ -120,20 +169,39 @@ export function named(name, control) {
 }
 
 /** @param {string} label @param {HTMLElement} control */
-export const field = (label, control) => h('label', { class: 'field' }, h('span', {}, label), control);
+export const field = (label, control) =>
+  h('label', { class: 'field' }, h('span', {}, label), control);
 
 /** @param {[value: string, label: string][]} options @param {string} value @param {(value: string) => void} change */
 export const select = (options, value, change) =>
-  h('select', { onchange: (event) => change(event.target.value) },
-    options.map(([key, label]) => h('option', { value: key, selected: key === value }, label)));
+  h(
+    'select',
+    { onchange: (event) => change(event.target.value) },
+    options.map(([key, label]) => h('option', { value: key, selected: key === value }, label)),
+  );
 
 /** @param {string} label @param {string} name @param {import('./dom.js').Attributes} [attributes] */
 export const textField = (label, name, attributes) =>
-  field(label, h('input', { name, autocapitalize: 'off', autocomplete: 'off', spellcheck: 'false', ...attributes }));
+  field(
+    label,
+    h('input', {
+      name,
+      autocapitalize: 'off',
+      autocomplete: 'off',
+      spellcheck: 'false',
+      ...attributes,
+    }),
+  );
 
 /** @param {string} label @param {string} name @param {Record<string, string>} options @param {string} [value] */
 export const choiceField = (label, name, options, value = '') =>
-  field(label, Object.assign(select(Object.entries(options), value, () => {}), { name }));
+  field(
+    label,
+    Object.assign(
+      select(Object.entries(options), value, () => {}),
+      { name },
+    ),
+  );
 
 /** @param {string} label @param {string} name @param {boolean} [checked] */
 export const checkbox = (label, name, checked) =>
@@ -141,7 +209,9 @@ export const checkbox = (label, name, checked) =>
 
 /** A form's fields without the empty ones. @param {FormData} data @returns {Record<string, string>} */
 export const filled = (data) =>
-  Object.fromEntries([...data].map(([name, value]) => [name, String(value).trim()]).filter(([, value]) => value));
+  Object.fromEntries(
+    [...data].map(([name, value]) => [name, String(value).trim()]).filter(([, value]) => value),
+  );
 
 /** @param {string} className @param {(data: FormData) => unknown} submit @param {Content[]} content */
 export function form(className, submit, ...content) {

@@ -15,18 +15,37 @@ function cell(value) {
 }
 
 /** A list of numbers gets a column for each, and other lists are left out. @param {Json} row @returns {Json} */
-const flatten = (row) => Object.fromEntries(Object.entries(row).flatMap(([name, value]) =>
-  (Array.isArray(value) ? value.filter(Number.isFinite).map((each, at) => [`${name}_${at}`, each]) : [[name, value]])));
+const flatten = (row) =>
+  Object.fromEntries(
+    Object.entries(row).flatMap(([name, value]) =>
+      Array.isArray(value)
+        ? value.filter(Number.isFinite).map((each, at) => [`${name}_${at}`, each])
+        : [[name, value]],
+    ),
+  );
 
 /** @param {string} name Of the file. @param {Json[]} rows @param {string} [label] */
 export function csvButton(name, rows, label = 'CSV') {
   /** @param {HTMLElement} target */
   function save(target) {
-    const file = [target.closest('article')?.dataset.report ?? routeParams().get('saved'), `${name}.csv`].filter(Boolean).join(' - ');
+    const file = [
+      target.closest('article')?.dataset.report ?? routeParams().get('saved'),
+      `${name}.csv`,
+    ]
+      .filter(Boolean)
+      .join(' - ');
     const flat = rows.map(flatten);
     const columns = [...new Set(flat.flatMap(Object.keys))];
     const lines = [columns, ...flat.map((row) => columns.map((column) => row[column]))];
-    download(file, new Blob(['\ufeff', ...lines.map((line) => `${line.map(cell).join()}\n`)], { type: 'text/csv' }));
+    download(
+      file,
+      new Blob(['\ufeff', ...lines.map((line) => `${line.map(cell).join()}\n`)], {
+        type: 'text/csv',
+      }),
+    );
   }
-  return rows.length > 0 && Object.assign(button(label, save, 'switch csv'), { ariaLabel: `Download ${name} CSV` });
+  return (
+    rows.length > 0 &&
+    Object.assign(button(label, save, 'switch csv'), { ariaLabel: `Download ${name} CSV` })
+  );
 }

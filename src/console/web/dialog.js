@@ -48,6 +48,9 @@ export function ask({ title, confirm, destructive, action }, ...content) {
     }
     accept.ariaBusy = null;
   }
-  const dialog = open(title, form('stack', submit, ...content, problem, div('row end', cancel, accept)));
+  const dialog = open(
+    title,
+    form('stack', submit, ...content, problem, div('row end', cancel, accept)),
+  );
   if (destructive) cancel.focus();
 }

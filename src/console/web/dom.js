@@ -14,7 +14,8 @@ const nodes = (content) => /** @type {(Node | string)[]} */ (content.flat().filt
 function build(element, attributes, content) {
   for (const [name, value] of Object.entries(attributes)) {
     if (typeof value === 'function') Reflect.set(element, name, value);
-    else if (value !== false && value != null) element.setAttribute(name, value === true ? '' : String(value));
+    else if (value !== false && value != null)
+      element.setAttribute(name, value === true ? '' : String(value));
   }
   element.append(...nodes(content));
   return element;
@@ -24,14 +25,16 @@ function build(element, attributes, content) {
  * @template {keyof HTMLElementTagNameMap} Tag
  * @param {Tag} tag @param {Attributes} attributes @param {Content[]} content
  */
-export const h = (tag, attributes = {}, ...content) => build(document.createElement(tag), attributes, content);
+export const h = (tag, attributes = {}, ...content) =>
+  build(document.createElement(tag), attributes, content);
 
 /** @param {string} tag @param {Attributes} attributes @param {Content[]} content */
 export const svg = (tag, attributes, ...content) =>
   build(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, content);
 
 /** @param {string} className @param {Content[]} content */
-export const div = (className, ...content) => h('div', { class: className || undefined }, ...content);
+export const div = (className, ...content) =>
+  h('div', { class: className || undefined }, ...content);
 
 /** @param {Element} parent @param {Content[]} content */
 export const replace = (parent, ...content) => parent.replaceChildren(...nodes(content));

@@ -5,7 +5,9 @@ const RECENT_MAX = 20;
 
 /** @param {string} project */
 export function draftStore(project) {
-  const [draftKey, recentKey] = ['draft', 'recent'].map((kind) => `tallyman.${kind}.${project}.${caller.name}`);
+  const [draftKey, recentKey] = ['draft', 'recent'].map(
+    (kind) => `tallyman.${kind}.${project}.${caller.name}`,
+  );
 
   /** @returns {string[]} */
   const recent = () => JSON.parse(localStorage.getItem(recentKey) ?? '[]');
@@ -21,7 +23,10 @@ export function draftStore(project) {
     /** @param {string | null} sql */
     remember(sql) {
       if (!sql?.trim()) return;
-      localStorage.setItem(recentKey, JSON.stringify([...new Set([sql, ...recent()])].slice(0, RECENT_MAX)));
+      localStorage.setItem(
+        recentKey,
+        JSON.stringify([...new Set([sql, ...recent()])].slice(0, RECENT_MAX)),
+      );
     },
     clearRecent: () => localStorage.removeItem(recentKey),
   };

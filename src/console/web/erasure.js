@@ -1,6 +1,16 @@
 // Erasing a person, and the progress and report of each erasure.
 import { api, post, projectPath } from './api.js';
-import { badge, card, checkbox, facts, filled, link, table, textField, time } from './components.js';
+import {
+  badge,
+  card,
+  checkbox,
+  facts,
+  filled,
+  link,
+  table,
+  textField,
+  time,
+} from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
 import { capitalize, count, number } from './format.js';
@@ -9,7 +19,15 @@ import { PAGE_ROWS, live, pagedTable } from './live.js';
 /** @typedef {import('./api.js').Json} Json */
 
 /** @type {Record<string, import('./components.js').Tone>} */
-const TONES = { done: 'good', erased: 'good', removed: 'good', waiting: 'warn', pending: 'warn', kept: 'warn', blocked: 'bad' };
+const TONES = {
+  done: 'good',
+  erased: 'good',
+  removed: 'good',
+  waiting: 'warn',
+  pending: 'warn',
+  kept: 'warn',
+  blocked: 'bad',
+};
 
 /** @param {string} project */
 const erasuresPath = (project) => `${projectPath(project)}/user-erasures`;
@@ -27,46 +45,81 @@ const stateBadge = ({ state }) => badge(words(state), TONES[state]);
 export function erasePerson(project, person, name) {
   /** @param {FormData} data */
   async function action(data) {
-    const { erasure_id: id } = await post(erasuresPath(project),
-      { ...filled(data), user: person.person_id, by: 'person_id', physical: data.has('physical') });
+    const { erasure_id: id } = await post(erasuresPath(project), {
+      ...filled(data),
+      user: person.person_id,
+      by: 'person_id',
+      physical: data.has('physical'),
+    });
     location.replace(`#/${erasureRoute(project, id)}`);
   }
-  ask({ title: `Erase “${name}”?`, confirm: 'Erase person', destructive: true, action },
-    h('p', {}, `This deletes the profile and all events of ${count(person.distinct_ids.length, 'ID')}. It cannot be undone.`),
+  ask(
+    { title: `Erase “${name}”?`, confirm: 'Erase person', destructive: true, action },
+    h(
+      'p',
+      {},
+      `This deletes the profile and all events of ${count(person.distinct_ids.length, 'ID')}. It cannot be undone.`,
+    ),
     textField('Reason, kept permanently: leave out personal data (optional)', 'reason'),
-    checkbox('Also remove the bytes from the database files, which takes longer', 'physical'));
+    checkbox('Also remove the bytes from the database files, which takes longer', 'physical'),
+  );
 }
 
 /** @param {AbortSignal} signal @param {string} project @param {string} id */
-export const erasureReport = (signal, project, id) => live(signal, async (current) => {
-  const erasure = await api(`${erasuresPath(project)}/${encodeURIComponent(id)}`, { signal: current });
-  return card({ title: `Erasure ${erasure.erasure_id}`, actions: stateBadge(erasure) },
-    div('padded', facts({
-      Step: erasure.state !== 'done' && words(erasure.step),
-      'Waiting for': erasure.waiting_for,
-      Deleted: `${count(erasure.deleted, 'event')} of ${count(erasure.ids, 'ID')}`,
-      Requested: [time(erasure.requested_at), ` by ${erasure.actor}`],
-      Reason: erasure.reason,
-    })),
-    erasure.places.length > 0 && table([
-      ['Place', (row) => words(row.place)],
-      ['State', stateBadge],
-      ['Items', (row) => 'count' in row && number(row.count), 'number'],
-      ['Details', (row) => row.detail],
-    ], erasure.places));
-});
+export const erasureReport = (signal, project, id) =>
+  live(signal, async (current) => {
+    const erasure = await api(`${erasuresPath(project)}/${encodeURIComponent(id)}`, {
+      signal: current,
+    });
+    return card(
+      { title: `Erasure ${erasure.erasure_id}`, actions: stateBadge(erasure) },
+      div(
+        'padded',
+        facts({
+          Step: erasure.state !== 'done' && words(erasure.step),
+          'Waiting for': erasure.waiting_for,
+          Deleted: `${count(erasure.deleted, 'event')} of ${count(erasure.ids, 'ID')}`,
+          Requested: [time(erasure.requested_at), ` by ${erasure.actor}`],
+          Reason: erasure.reason,
+        }),
+      ),
+      erasure.places.length > 0 &&
+        table(
+          [
+            ['Place', (row) => words(row.place)],
+            ['State', stateBadge],
+            ['Items', (row) => 'count' in row && number(row.count), 'number'],
+            ['Details', (row) => row.detail],
+          ],
+          erasure.places,
+        ),
+    );
+  });
 
 /** @param {AbortSignal} signal @param {string} project */
-export const erasureList = (signal, project) => card({ title: 'Erasures' }, pagedTable(signal, {
-  async load(after, current) {
-    const page = await api(erasuresPath(project), { query: { limit: PAGE_ROWS, after_erasure_id: after }, signal: current });
-    return { rows: page.erasures, next: page.next_after_erasure_id };
-  },
-  columns: [
-    ['Erasure', (row) => [link(`Erasure ${row.erasure_id}`, erasureRoute(project, row.erasure_id)), div('muted', row.reason)]],
-    ['State', stateBadge],
-    ['Events', (row) => number(row.deleted), 'number'],
-    ['Requested', (row) => time(row.requested_at), 'number'],
-  ],
-  whenEmpty: () => h('p', { class: 'padded muted' }, 'None.'),
-}));
+export const erasureList = (signal, project) =>
+  card(
+    { title: 'Erasures' },
+    pagedTable(signal, {
+      async load(after, current) {
+        const page = await api(erasuresPath(project), {
+          query: { limit: PAGE_ROWS, after_erasure_id: after },
+          signal: current,
+        });
+        return { rows: page.erasures, next: page.next_after_erasure_id };
+      },
+      columns: [
+        [
+          'Erasure',
+          (row) => [
+            link(`Erasure ${row.erasure_id}`, erasureRoute(project, row.erasure_id)),
+            div('muted', row.reason),
+          ],
+        ],
+        ['State', stateBadge],
+        ['Events', (row) => number(row.deleted), 'number'],
+        ['Requested', (row) => time(row.requested_at), 'number'],
+      ],
+      whenEmpty: () => h('p', { class: 'padded muted' }, 'None.'),
+    }),
+  );

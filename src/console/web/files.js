@@ -1,7 +1,22 @@
 // Files: uploads and deliveries in progress, the state of each file, and receipts.
 import { api, caller, can, listProjects, projectPath } from './api.js';
 import {
-  badge, button, card, code, download, empty, facts, field, form, jsonBlock, pageHeader, select, stats, table, time, toast,
+  badge,
+  button,
+  card,
+  code,
+  download,
+  empty,
+  facts,
+  field,
+  form,
+  jsonBlock,
+  pageHeader,
+  select,
+  stats,
+  table,
+  time,
+  toast,
 } from './components.js';
 import { destinationCard } from './destination.js';
 import { showDetails } from './dialog.js';
@@ -40,39 +55,66 @@ async function showFile(id) {
   const found = await api(`/api/v1/artifacts/${encodeURIComponent(id)}`, { allow: 410 });
   const { record, archive } = found;
   if (found.error && !record) throw new Error(found.message);
-  const { object_id: objectId, project, filename, accepted, upload, delivery, local, release = record } = record ?? found;
+  const {
+    object_id: objectId,
+    project,
+    filename,
+    accepted,
+    upload,
+    delivery,
+    local,
+    release = record,
+  } = record ?? found;
   const receipt = accepted ? await api(`/api/v1/receipts/${objectId}`) : record?.receipt;
   const save = () => download(`${objectId}.receipt.json`, new Blob([JSON.stringify(receipt)]));
-  showDetails(filename || 'File', [
-    facts({
-      Project: project,
-      Uploaded: upload && `${bytes(upload.offset)} of ${bytes(upload.length)}`,
-      State: delivery && stateBadge(record ? 'verified' : delivery.state),
-      Destination: delivery?.sink && code(destinationPath(delivery)),
-      Error: delivery?.error,
-      'Local copy': local?.present ? 'Kept' : 'Removed',
-      Released: release && time(release.released_at),
-      Archived: archive && time(archive.archived_at),
-      'Ledger part': archive && code(`${archive.sink}: ${archive.identifier}/${archive.remote_name}`),
-    }),
-    receipt && h('h3', {}, 'Receipt'), receipt && jsonBlock(receipt),
-  ], receipt && button('Download receipt', save));
+  showDetails(
+    filename || 'File',
+    [
+      facts({
+        Project: project,
+        Uploaded: upload && `${bytes(upload.offset)} of ${bytes(upload.length)}`,
+        State: delivery && stateBadge(record ? 'verified' : delivery.state),
+        Destination: delivery?.sink && code(destinationPath(delivery)),
+        Error: delivery?.error,
+        'Local copy': local?.present ? 'Kept' : 'Removed',
+        Released: release && time(release.released_at),
+        Archived: archive && time(archive.archived_at),
+        'Ledger part':
+          archive && code(`${archive.sink}: ${archive.identifier}/${archive.remote_name}`),
+      }),
+      receipt && h('h3', {}, 'Receipt'),
+      receipt && jsonBlock(receipt),
+    ],
+    receipt && button('Download receipt', save),
+  );
 }
 
 /** @param {Json} artifacts @returns {Json[]} */
-const transfers = ({ partial_projects: uploads = [], scanned_at: scannedAt, delivery: { packaging = [], running = [] } }) => [
+const transfers = ({
+  partial_projects: uploads = [],
+  scanned_at: scannedAt,
+  delivery: { packaging = [], running = [] },
+}) => [
   ...uploads.map((/** @type {Json} */ each) => ({
-    project: each.project, what: count(each.uploads, 'incomplete upload'),
-    done: each.received_bytes, total: each.declared_bytes,
+    project: each.project,
+    what: count(each.uploads, 'incomplete upload'),
+    done: each.received_bytes,
+    total: each.declared_bytes,
     note: `measured ${relative(scannedAt)}${each.stale ? `; ${each.stale} expired (${bytes(each.stale_bytes)})` : ''}`,
   })),
   ...packaging.map((/** @type {Json} */ each) => ({
-    project: each.project, what: `${count(each.artifacts, 'file')} waiting for a package`,
-    done: each.bytes, total: each.bytes + each.bytes_to_trigger, note: each.until && `due ${relative(each.until)}`,
+    project: each.project,
+    what: `${count(each.artifacts, 'file')} waiting for a package`,
+    done: each.bytes,
+    total: each.bytes + each.bytes_to_trigger,
+    note: each.until && `due ${relative(each.until)}`,
   })),
   ...running.map((/** @type {Json} */ each) => ({
-    project: each.project, what: `${TASKS[each.task] ?? each.task} ${each.file}`,
-    done: each.bytes, total: each.size_bytes, note: each.stuck ? 'stalled' : `${bytes(each.bytes_per_s)}/s`,
+    project: each.project,
+    what: `${TASKS[each.task] ?? each.task} ${each.file}`,
+    done: each.bytes,
+    total: each.size_bytes,
+    note: each.stuck ? 'stalled' : `${bytes(each.bytes_per_s)}/s`,
   })),
 ];
 
@@ -83,44 +125,80 @@ const progress = ({ what, done, total, note }) => [
 ];
 
 /** @param {AbortSignal} signal */
-const summary = (signal) => live(signal, async (current) => {
-  const { artifacts, problems } = await api('/api/v1/status', { signal: current });
-  const { pending = 0, sending = 0, sent = 0, retry_wait: retrying = 0, ...delivery } = artifacts.delivery;
-  const oldest = delivery.oldest_pending_at;
-  const rows = transfers(artifacts);
-  return [
-    problemList(problems.filter(concernsFiles)),
-    stats(
-      ['Uploading now', number(artifacts.writers), `${bytes(artifacts.reserved_bytes)} reserved`],
-      ['In delivery', number(pending + sending + sent + retrying),
-        oldest ? `Oldest arrived ${relative(oldest)}` : 'Nothing is waiting'],
-      ['Parked', number(delivery.parked), 'Waiting for you'],
-      ['Verified', number(delivery.verified), 'Confirmed at the destination']),
-    rows.length > 0 && card({ title: 'In progress' },
-      table([['Task', (row) => row.what], ['Project', (row) => row.project], ['Progress', progress, 'wide']], rows)),
-  ];
-});
+const summary = (signal) =>
+  live(signal, async (current) => {
+    const { artifacts, problems } = await api('/api/v1/status', { signal: current });
+    const {
+      pending = 0,
+      sending = 0,
+      sent = 0,
+      retry_wait: retrying = 0,
+      ...delivery
+    } = artifacts.delivery;
+    const oldest = delivery.oldest_pending_at;
+    const rows = transfers(artifacts);
+    return [
+      problemList(problems.filter(concernsFiles)),
+      stats(
+        ['Uploading now', number(artifacts.writers), `${bytes(artifacts.reserved_bytes)} reserved`],
+        [
+          'In delivery',
+          number(pending + sending + sent + retrying),
+          oldest ? `Oldest arrived ${relative(oldest)}` : 'Nothing is waiting',
+        ],
+        ['Parked', number(delivery.parked), 'Waiting for you'],
+        ['Verified', number(delivery.verified), 'Confirmed at the destination'],
+      ),
+      rows.length > 0 &&
+        card(
+          { title: 'In progress' },
+          table(
+            [
+              ['Task', (row) => row.what],
+              ['Project', (row) => row.project],
+              ['Progress', progress, 'wide'],
+            ],
+            rows,
+          ),
+        ),
+    ];
+  });
 
 /** @param {AbortSignal} signal @param {Json[]} projects Those that archive records. */
-const ledgers = (signal, projects) => live(signal, async (current) => {
-  /** @type {Json[]} */
-  const rows = [];
-  for (const { id } of projects) rows.push({ id, ...await api(`${projectPath(id)}/ledger`, { signal: current }) });
-  return card({ title: 'Ledger' }, table([
-    ['Project', (row) => [row.id, row.error && h('p', { class: 'detail' }, row.error)], 'wide'],
-    ['Released', (row) => number(row.released), 'number'],
-    ['Archived records', (row) => number(row.records), 'number'],
-    ['Parts', (row) => number(row.parts), 'number'],
-  ], rows));
-});
+const ledgers = (signal, projects) =>
+  live(signal, async (current) => {
+    /** @type {Json[]} */
+    const rows = [];
+    for (const { id } of projects)
+      rows.push({ id, ...(await api(`${projectPath(id)}/ledger`, { signal: current })) });
+    return card(
+      { title: 'Ledger' },
+      table(
+        [
+          [
+            'Project',
+            (row) => [row.id, row.error && h('p', { class: 'detail' }, row.error)],
+            'wide',
+          ],
+          ['Released', (row) => number(row.released), 'number'],
+          ['Archived records', (row) => number(row.records), 'number'],
+          ['Parts', (row) => number(row.parts), 'number'],
+        ],
+        rows,
+      ),
+    );
+  });
 
 /** @param {Json} row */
 function nameCell(row) {
   const error = row.error ?? row.package.build_error ?? row.purge_error;
   const members = row.package.member_count;
   return [
-    button(row.filename ?? (members > 1 ? `Package of ${members} files` : row.object_id),
-      () => showFile(row.object_id), 'link'),
+    button(
+      row.filename ?? (members > 1 ? `Package of ${members} files` : row.object_id),
+      () => showFile(row.object_id),
+      'link',
+    ),
     error && h('p', { class: 'detail' }, error),
     row.way_out && div('muted', row.way_out),
     row.state === 'retry_wait' && div('muted', 'Next attempt ', time(row.next_attempt_at)),
@@ -128,33 +206,49 @@ function nameCell(row) {
 }
 
 /** @param {AbortSignal} signal @param {Filter} filter */
-const deliveries = (signal, filter) => pagedTable(signal, {
-  async load(after, current) {
-    /** @type {Json} */
-    let page = { deliveries: [], more: true, next_after: after };
-    // The server bounds each scan, so a page can be empty although more rows match.
-    while (page.more && page.deliveries.length === 0) {
-      const query = { ...filter, limit: PAGE_ROWS, after: page.next_after, newest_first: true };
-      page = await api('/api/v1/deliveries', { query, signal: current });
-    }
-    return { rows: page.deliveries, next: page.more ? page.next_after : null };
-  },
-  columns: [
-    ['File', nameCell, 'wide'],
-    ['Project', (row) => row.project],
-    ['State', (row) => stateBadge(row.state)],
-    ['Size', (row) => bytes(row.size_bytes), 'number'],
-    ['Accepted', (row) => time(row.accepted_at), 'number'],
-    ['Actions', (row) => can('projects:admin') && ['parked', 'retry_wait'].includes(row.state) &&
-      postButton('Retry', `/api/v1/artifacts/${row.object_id}/retry`, 'Retry requested.'), 'actions'],
-  ],
-  whenEmpty: () => (filter.state || filter.name ? empty('No matching files', 'Try another name or state.')
-    : empty('No files yet', 'Upload one with `tallyman put FILE --project ID`, or with any tus client.')),
-});
+const deliveries = (signal, filter) =>
+  pagedTable(signal, {
+    async load(after, current) {
+      /** @type {Json} */
+      let page = { deliveries: [], more: true, next_after: after };
+      // The server bounds each scan, so a page can be empty although more rows match.
+      while (page.more && page.deliveries.length === 0) {
+        const query = { ...filter, limit: PAGE_ROWS, after: page.next_after, newest_first: true };
+        page = await api('/api/v1/deliveries', { query, signal: current });
+      }
+      return { rows: page.deliveries, next: page.more ? page.next_after : null };
+    },
+    columns: [
+      ['File', nameCell, 'wide'],
+      ['Project', (row) => row.project],
+      ['State', (row) => stateBadge(row.state)],
+      ['Size', (row) => bytes(row.size_bytes), 'number'],
+      ['Accepted', (row) => time(row.accepted_at), 'number'],
+      [
+        'Actions',
+        (row) =>
+          can('projects:admin') &&
+          ['parked', 'retry_wait'].includes(row.state) &&
+          postButton('Retry', `/api/v1/artifacts/${row.object_id}/retry`, 'Retry requested.'),
+        'actions',
+      ],
+    ],
+    whenEmpty: () =>
+      filter.state || filter.name
+        ? empty('No matching files', 'Try another name or state.')
+        : empty(
+            'No files yet',
+            'Upload one with `tallyman put FILE --project ID`, or with any tus client.',
+          ),
+  });
 
 /** Filters the list by name, or opens the file that an object ID names. @param {Filter} filter @param {() => void} restart */
 function searchForm(filter, restart) {
-  const input = h('input', { type: 'search', 'aria-label': 'File name or object ID', placeholder: 'File name or object ID' });
+  const input = h('input', {
+    type: 'search',
+    'aria-label': 'File name or object ID',
+    placeholder: 'File name or object ID',
+  });
   function find() {
     const text = input.value.trim();
     const id = /^(?:receipt:)?([0-9a-f]{32})$/.exec(text)?.[1];
@@ -169,29 +263,52 @@ function searchForm(filter, restart) {
 export function filesTab(signal, project) {
   const filter = { state: '', project: project.id, name: '' };
   const list = can('deliveries:read') && deliveries(signal, filter);
-  return [destinationCard(project), list && card({ title: 'Deliveries', actions: searchForm(filter, list.restart) }, list)];
+  return [
+    destinationCard(project),
+    list && card({ title: 'Deliveries', actions: searchForm(filter, list.restart) }, list),
+  ];
 }
 
 /** @type {import('./main.js').View} */
 export async function filesView(signal, [state = '']) {
   const projects = (await listProjects(signal)).filter(({ artifacts }) => artifacts);
-  const archiving = projects.filter(({ id, artifacts }) =>
-    artifacts.metadata_retention && (caller.project ?? id) === id);
+  const archiving = projects.filter(
+    ({ id, artifacts }) => artifacts.metadata_retention && (caller.project ?? id) === id,
+  );
   const filter = { state, project: '', name: '' };
   const list = deliveries(signal, filter);
   /** @param {'state' | 'project'} name @param {[string, string][]} options */
-  const chooser = (name, options) => select([['', 'All'], ...options], filter[name], (value) => {
-    filter[name] = value;
-    history.replaceState(null, '', `#/files/${filter.state}`);
-    list.restart();
-  });
+  const chooser = (name, options) =>
+    select([['', 'All'], ...options], filter[name], (value) => {
+      filter[name] = value;
+      history.replaceState(null, '', `#/files/${filter.state}`);
+      list.restart();
+    });
   return [
     pageHeader('Files', 'From upload to verified delivery.', searchForm(filter, list.restart)),
     can('projects:admin') && summary(signal),
-    card({ title: 'Deliveries', actions: [
-      field('Project', chooser('project', projects.map((project) => [project.id, project.id]))),
-      field('State', chooser('state', Object.entries(STATES).map(([key, [label]]) => [key, label]))),
-    ] }, list),
+    card(
+      {
+        title: 'Deliveries',
+        actions: [
+          field(
+            'Project',
+            chooser(
+              'project',
+              projects.map((project) => [project.id, project.id]),
+            ),
+          ),
+          field(
+            'State',
+            chooser(
+              'state',
+              Object.entries(STATES).map(([key, [label]]) => [key, label]),
+            ),
+          ),
+        ],
+      },
+      list,
+    ),
     archiving.length > 0 && ledgers(signal, archiving),
   ];
 }

@@ -17,13 +17,27 @@ import { decodedPath } from './format.js';
 /** @typedef {Map<string, string>} Labels The names that a page offers, and what it calls them. */
 
 /** @type {Record<string, string>} */
-const OPERATORS =
-  { is: 'is', is_not: 'is not', contains: 'contains', not_contains: 'does not contain', starts_with: 'starts with' };
+const OPERATORS = {
+  is: 'is',
+  is_not: 'is not',
+  contains: 'contains',
+  not_contains: 'does not contain',
+  starts_with: 'starts with',
+};
 /** As in filter.page=/, step2.$page=/pricing and person:is_not.plan=free. A repeated parameter has several values. */
 const PARAM = /^(filter|person|step\d+)(?::(\w+))?\.(.+)$/s;
 const PATHS = ['page', 'entry_page', 'exit_page', 'paths', '$page', '$pathname', '$current_url'];
-const CHANNELS = new Map(Object.entries(
-  { direct: 'Direct', search: 'Search', social: 'Social', email: 'Email', paid: 'Paid', ai: 'AI assistants', other: 'Other' }));
+const CHANNELS = new Map(
+  Object.entries({
+    direct: 'Direct',
+    search: 'Search',
+    social: 'Social',
+    email: 'Email',
+    paid: 'Paid',
+    ai: 'AI assistants',
+    other: 'Other',
+  }),
+);
 const REGIONS = new Intl.DisplayNames('en', { type: 'region' });
 const PROFILE_NAMES_SQL = `SELECT pair.1 AS name
   FROM (SELECT properties FROM persons WHERE properties != '{}' LIMIT 2000)
@@ -31,13 +45,15 @@ const PROFILE_NAMES_SQL = `SELECT pair.1 AS name
   GROUP BY name ORDER BY startsWith(name, '$'), count() DESC, name LIMIT 100`;
 
 /** @param {URLSearchParams} params @param {string[]} scopes @returns {Filter[]} */
-export const filtersIn = (params, ...scopes) => [...new Set(params.keys())].flatMap((key) => {
-  const [, scope, operator = 'is', name] = PARAM.exec(key) ?? [];
-  return scopes.includes(scope) ? [{ scope, name, operator, values: params.getAll(key) }] : [];
-});
+export const filtersIn = (params, ...scopes) =>
+  [...new Set(params.keys())].flatMap((key) => {
+    const [, scope, operator = 'is', name] = PARAM.exec(key) ?? [];
+    return scopes.includes(scope) ? [{ scope, name, operator, values: params.getAll(key) }] : [];
+  });
 
 /** @param {Filter} filter */
-const paramOf = ({ scope, operator, name }) => `${scope}${operator === 'is' ? '' : `:${operator}`}.${name}`;
+const paramOf = ({ scope, operator, name }) =>
+  `${scope}${operator === 'is' ? '' : `:${operator}`}.${name}`;
 
 /** The change of the URL that sets a filter, or without values removes it. @param {Filter} filter @param {string[]} [values] */
 export const filterChange = (filter, values = filter.values) => ({ [paramOf(filter)]: values });
@@ -47,23 +63,45 @@ export const filterAddition = (params, filter) =>
   filterChange(filter, [...new Set([...params.getAll(paramOf(filter)), ...filter.values])]);
 
 /** Browsers send a path percent-encoded, and apps as it is. @param {Filter} filter */
-const spellings = ({ scope, name, values }) => [...new Set(values.flatMap((value) =>
-  (scope !== 'person' && PATHS.includes(name) ? [value, value.replace(/[^!-~]/gu, encodeURIComponent)] : [value])))];
+const spellings = ({ scope, name, values }) => [
+  ...new Set(
+    values.flatMap((value) =>
+      scope !== 'person' && PATHS.includes(name)
+        ? [value, value.replace(/[^!-~]/gu, encodeURIComponent)]
+        : [value],
+    ),
+  ),
+];
 
 /** The API's form, or undefined without filters. @param {Filter[]} filters @returns {Json | undefined} */
-export const filterObject = (filters) => (filters.length === 0 ? undefined
-  : Object.fromEntries(groupBy(filters, ({ name }) => name).map(([name, all]) => [name,
-    Object.fromEntries(groupBy(all, ({ operator }) => operator).map(([operator, same]) =>
-      [operator, [...new Set(same.flatMap(spellings))]]))])));
+export const filterObject = (filters) =>
+  filters.length === 0
+    ? undefined
+    : Object.fromEntries(
+        groupBy(filters, ({ name }) => name).map(([name, all]) => [
+          name,
+          Object.fromEntries(
+            groupBy(all, ({ operator }) => operator).map(([operator, same]) => [
+              operator,
+              [...new Set(same.flatMap(spellings))],
+            ]),
+          ),
+        ]),
+      );
 
 /** The reverse of filterObject. @param {string} scope @param {Json} object @returns {Filter[]} */
-export const filtersFrom = (scope, object) => Object.entries(object).flatMap(([name, value]) =>
-  Object.entries(typeof value === 'string' || Array.isArray(value) ? { is: value } : value)
-    .map(([operator, values]) => ({ scope, name, operator, values: [values].flat() })));
+export const filtersFrom = (scope, object) =>
+  Object.entries(object).flatMap(([name, value]) =>
+    Object.entries(typeof value === 'string' || Array.isArray(value) ? { is: value } : value).map(
+      ([operator, values]) => ({ scope, name, operator, values: [values].flat() }),
+    ),
+  );
 
 /** The fields that all four reports take. @param {URLSearchParams} params */
-export const filterFields = (params) =>
-  ({ filters: filterObject(filtersIn(params, 'filter')), person_filters: filterObject(filtersIn(params, 'person')) });
+export const filterFields = (params) => ({
+  filters: filterObject(filtersIn(params, 'filter')),
+  person_filters: filterObject(filtersIn(params, 'person')),
+});
 
 /** @param {string} name @param {string} value */
 export function valueLabel(name, value) {
@@ -74,9 +112,17 @@ export function valueLabel(name, value) {
 }
 
 /** The reverse of valueLabel, for a text as the lists show it. @param {string} name @param {string} text @param {Json[]} rows */
-const valueOf = (name, text, rows) => [...rows.map(({ value }) => value), ...(name === 'channel' ? CHANNELS.keys() : []), '$direct']
-  .find((value) => !PATHS.includes(name) && valueLabel(name, value) !== value &&
-    valueLabel(name, value).toLowerCase() === text.toLowerCase()) ?? text;
+const valueOf = (name, text, rows) =>
+  [
+    ...rows.map(({ value }) => value),
+    ...(name === 'channel' ? CHANNELS.keys() : []),
+    '$direct',
+  ].find(
+    (value) =>
+      !PATHS.includes(name) &&
+      valueLabel(name, value) !== value &&
+      valueLabel(name, value).toLowerCase() === text.toLowerCase(),
+  ) ?? text;
 
 /** @param {string} name */
 export const profileLabel = (name) => `Profile: ${name}`;
@@ -84,14 +130,25 @@ export const profileLabel = (name) => `Profile: ${name}`;
 /** @param {Filter} filter @param {Labels} labels */
 export function describe({ scope, name, operator, values }, labels) {
   const person = scope === 'person';
-  const texts = new Set(person ? values : values.map((value) => valueLabel(name, value) || '(not set)'));
-  return `${person ? profileLabel(name) : labels.get(name) ?? name} ${OPERATORS[operator] ?? operator} ${[...texts].join(' or ')}`;
+  const texts = new Set(
+    person ? values : values.map((value) => valueLabel(name, value) || '(not set)'),
+  );
+  return `${person ? profileLabel(name) : (labels.get(name) ?? name)} ${OPERATORS[operator] ?? operator} ${[...texts].join(' or ')}`;
 }
 
 /** @param {string} text @param {() => unknown} remove */
 export const chip = (text, remove) =>
-  h('button', { type: 'button', class: 'chip filter', title: text, 'aria-label': `Remove filter: ${text}`, onclick: remove },
-    h('span', {}, text));
+  h(
+    'button',
+    {
+      type: 'button',
+      class: 'chip filter',
+      title: text,
+      'aria-label': `Remove filter: ${text}`,
+      onclick: remove,
+    },
+    h('span', {}, text),
+  );
 
 /** @param {Filter[]} filters @param {Labels} labels @param {import('./analysis.js').Update} update */
 export const filterChips = (filters, labels, update) =>
@@ -100,9 +157,23 @@ export const filterChips = (filters, labels, update) =>
 /** Suggests names from a few profiles when it gets the focus. @param {AbortSignal} signal @param {string} project */
 export function profileNameField(signal, project) {
   const names = h('datalist', { id: 'profile-names' });
-  const input = h('input', { name: 'profile', list: names.id, required: true, placeholder: 'email', autocapitalize: 'off' });
-  const suggest = () => can('query:read') && runSql(project, PROFILE_NAMES_SQL, signal).then(({ data }) =>
-    replace(names, data.map((/** @type {Json} */ { name }) => h('option', { value: name }))), () => {}); // typing still works
+  const input = h('input', {
+    name: 'profile',
+    list: names.id,
+    required: true,
+    placeholder: 'email',
+    autocapitalize: 'off',
+  });
+  const suggest = () =>
+    can('query:read') &&
+    runSql(project, PROFILE_NAMES_SQL, signal).then(
+      ({ data }) =>
+        replace(
+          names,
+          data.map((/** @type {Json} */ { name }) => h('option', { value: name })),
+        ),
+      () => {},
+    ); // typing still works
   input.addEventListener('focus', suggest, { once: true });
   return h('fieldset', {}, field('Name in the profile', input), names);
 }
@@ -112,8 +183,15 @@ function valueInputs(list) {
   const inputs = div('field', h('span', {}, 'Value'));
   function add() {
     const first = !inputs.querySelector('input');
-    const input = h('input', { name: 'value', list, required: first, 'aria-label': first ? 'Value' : 'Or',
-      placeholder: !first && 'or…', autocapitalize: 'off', autocomplete: 'off' });
+    const input = h('input', {
+      name: 'value',
+      list,
+      required: first,
+      'aria-label': first ? 'Value' : 'Or',
+      placeholder: !first && 'or…',
+      autocapitalize: 'off',
+      autocomplete: 'off',
+    });
     input.addEventListener('input', add, { once: true });
     inputs.append(input);
   }
@@ -132,27 +210,51 @@ function valueInputs(list) {
  * @param {(name: string) => Promise<Json[]> | Json[]} [dialog.suggest] Rows with a `value`.
  * @param {(filter: Filter) => unknown} apply
  */
-export function askFilter(signal, project, { title, labels, note, scope = 'filter', profiles, suggest }, apply) {
+export function askFilter(
+  signal,
+  project,
+  { title, labels, note, scope = 'filter', profiles, suggest },
+  apply,
+) {
   const suggestions = h('datalist', { id: 'filter-values' });
   const profile = profileNameField(signal, project);
-  const subject = select(profiles ? [...labels, ['', 'Profile value…']] : [...labels], [...labels.keys()][0], change);
+  const subject = select(
+    profiles ? [...labels, ['', 'Profile value…']] : [...labels],
+    [...labels.keys()][0],
+    change,
+  );
   /** @type {Json[]} */
   let suggested = [];
   /** @param {string} name */
   async function change(name) {
     profile.hidden = profile.disabled = name !== '';
     replace(suggestions);
-    const rows = await Promise.resolve(name && suggest?.(name)).catch(() => null) || [];
+    const rows = (await Promise.resolve(name && suggest?.(name)).catch(() => null)) || [];
     if (name !== subject.value) return;
     suggested = rows;
-    replace(suggestions, rows.map(({ value }) => h('option', { value }, valueLabel(name, value))));
+    replace(
+      suggestions,
+      rows.map(({ value }) => h('option', { value }, valueLabel(name, value))),
+    );
   }
   /** @param {FormData} data */
-  const action = async (data) => apply({ scope: subject.value ? scope : 'person', name: subject.value || String(data.get('profile')),
-    operator: String(data.get('operator')),
-    values: data.getAll('value').map((text) => valueOf(subject.value, String(text), suggested)).filter(Boolean) });
-  ask({ title, confirm: 'Apply', action }, note && h('p', { class: 'muted' }, note),
+  const action = async (data) =>
+    apply({
+      scope: subject.value ? scope : 'person',
+      name: subject.value || String(data.get('profile')),
+      operator: String(data.get('operator')),
+      values: data
+        .getAll('value')
+        .map((text) => valueOf(subject.value, String(text), suggested))
+        .filter(Boolean),
+    });
+  ask(
+    { title, confirm: 'Apply', action },
+    note && h('p', { class: 'muted' }, note),
     div('pair', field('Property', subject), choiceField('Condition', 'operator', OPERATORS)),
-    profile, valueInputs(suggestions.id), suggestions);
+    profile,
+    valueInputs(suggestions.id),
+    suggestions,
+  );
   change(subject.value);
 }

@@ -29,7 +29,9 @@ export function duration(ms) {
   const minutes = Math.floor(total / 60);
   if (total < 60) return `${total} s`;
   if (minutes < 60) return `${minutes} min`;
-  return minutes < 2880 ? `${Math.floor(minutes / 60)} h ${minutes % 60} min` : `${Math.floor(minutes / 1440)} days`;
+  return minutes < 2880
+    ? `${Math.floor(minutes / 60)} h ${minutes % 60} min`
+    : `${Math.floor(minutes / 1440)} days`;
 }
 
 /** A short time, in its two largest units. @param {number} value */
@@ -74,7 +76,11 @@ export const percent = (part, whole) => `${whole ? Number(((100 * part) / whole)
 
 /** A point in time, in the browser's time zone. @param {string} text */
 export const localTime = (text) =>
-  new Date(parseTime(text)).toLocaleString('en', { dateStyle: 'medium', timeStyle: 'medium', hourCycle: 'h23' });
+  new Date(parseTime(text)).toLocaleString('en', {
+    dateStyle: 'medium',
+    timeStyle: 'medium',
+    hourCycle: 'h23',
+  });
 
 /**
  * Names an interval by its start, which is already in the analysis's time zone.
@@ -82,11 +88,17 @@ export const localTime = (text) =>
  */
 export function intervalLabel(start, interval, short) {
   /** @param {Intl.DateTimeFormatOptions} parts */
-  const date = (parts) => new Date(start.slice(0, 10)).toLocaleDateString('en', { timeZone: 'UTC', month: 'short', ...parts });
+  const date = (parts) =>
+    new Date(start.slice(0, 10)).toLocaleDateString('en', {
+      timeZone: 'UTC',
+      month: 'short',
+      ...parts,
+    });
   const day = date({ day: 'numeric' });
   const hour = start.slice(11, 16);
   if (interval === 'month') return date({ year: 'numeric' });
-  if (interval === 'hour') return short && hour !== '00:00' ? hour : short ? day : `${day}, ${hour}`;
+  if (interval === 'hour')
+    return short && hour !== '00:00' ? hour : short ? day : `${day}, ${hour}`;
   if (short) return day;
   return interval === 'week' ? `Week of ${day}` : date({ day: 'numeric', weekday: 'short' });
 }

@@ -1,7 +1,20 @@
 // History: a live tail with filters, the streams and the signed head.
 import { api, request } from './api.js';
 import {
-  badge, button, card, code, download, empty, facts, failure, field, form, jsonBlock, pageHeader, preview, table,
+  badge,
+  button,
+  card,
+  code,
+  download,
+  empty,
+  facts,
+  failure,
+  field,
+  form,
+  jsonBlock,
+  pageHeader,
+  preview,
+  table,
   time,
 } from './components.js';
 import { showDetails } from './dialog.js';
@@ -19,22 +32,40 @@ function showEvent(event) {
   async function downloadProof() {
     try {
       const name = `proof-${event.event_id}.json`;
-      download(name, await (await request(`/v1/proofs/${event.event_id}`, { accept: 'application/json' })).blob());
-      replace(result, 'Verify it offline with ', code(`tallyman check ${name} --vkey KEY`), '. ',
-        code('tallyman head --vkey'), ' prints the key.');
+      download(
+        name,
+        await (
+          await request(`/v1/proofs/${event.event_id}`, { accept: 'application/json' })
+        ).blob(),
+      );
+      replace(
+        result,
+        'Verify it offline with ',
+        code(`tallyman check ${name} --vkey KEY`),
+        '. ',
+        code('tallyman head --vkey'),
+        ' prints the key.',
+      );
     } catch (error) {
       replace(result, failure(error));
     }
   }
-  showDetails('History event', div('stack', jsonBlock(event), result), button('Download proof', downloadProof));
+  showDetails(
+    'History event',
+    div('stack', jsonBlock(event), result),
+    button('Download proof', downloadProof),
+  );
 }
 
 /** @type {import('./components.js').Column[]} */
 const COLUMNS = [
-  ['Record', (event) => [
-    button(event.record_key, () => showEvent(event), 'link'),
-    div('muted', `${event.source}/${event.stream}`),
-  ]],
+  [
+    'Record',
+    (event) => [
+      button(event.record_key, () => showEvent(event), 'link'),
+      div('muted', `${event.source}/${event.stream}`),
+    ],
+  ],
   ['Kind', (event) => event.kind],
   ['Payload', (event) => preview(JSON.stringify(event.payload)), 'wide'],
   ['Appended', (event) => time(event.observed_at), 'number'],
@@ -54,7 +85,8 @@ function tailReader(filter) {
   const isBehind = (page) => page.next_after < page.snapshot_through_event_id;
 
   return async (/** @type {AbortSignal} */ signal) => {
-    const read = (/** @type {Json} */ range) => api('/v1/events', { query: { ...filter, ...range }, signal });
+    const read = (/** @type {Json} */ range) =>
+      api('/v1/events', { query: { ...filter, ...range }, signal });
     let known = events;
     let page = after ? await read({ after, limit: PAGE_ROWS }) : null;
     if (!page || (page.events.length === PAGE_ROWS && isBehind(page))) {
@@ -70,7 +102,9 @@ function tailReader(filter) {
 
 /** @param {AbortSignal} signal */
 function liveTail(signal) {
-  const inputs = Object.keys(FILTERS).map((name) => h('input', { name, type: 'search', autocapitalize: 'off' }));
+  const inputs = Object.keys(FILTERS).map((name) =>
+    h('input', { name, type: 'search', autocapitalize: 'off' }),
+  );
   const state = div('', badge('Live', 'good'));
   let read = tailReader({});
   let paused = false;
@@ -79,8 +113,12 @@ function liveTail(signal) {
 
   const list = live(signal, async (current) => {
     if (!paused) shown = await read(current);
-    return shown.length ? table(COLUMNS, shown)
-      : empty('No events', 'Filters match exactly. Add events with `tallyman append` or `POST /v1/events`.');
+    return shown.length
+      ? table(COLUMNS, shown)
+      : empty(
+          'No events',
+          'Filters match exactly. Add events with `tallyman append` or `POST /v1/events`.',
+        );
   });
   const toggle = button('Pause', () => {
     setPaused(!paused);
@@ -103,34 +141,68 @@ function liveTail(signal) {
     filters.scrollIntoView({ block: 'nearest' });
   }
 
-  const filters = form('filters', (data) => apply(Object.fromEntries(data)),
-    Object.values(FILTERS).map((label, index) => field(label, inputs[index])), h('button', {}, 'Filter'));
-  return { element: card({ title: 'Latest events', actions: [state, toggle] }, filters, list), apply };
+  const filters = form(
+    'filters',
+    (data) => apply(Object.fromEntries(data)),
+    Object.values(FILTERS).map((label, index) => field(label, inputs[index])),
+    h('button', {}, 'Filter'),
+  );
+  return {
+    element: card({ title: 'Latest events', actions: [state, toggle] }, filters, list),
+    apply,
+  };
 }
 
 /** @param {AbortSignal} signal @param {(filter: Json) => void} choose */
-const streams = (signal, choose) => card({ title: 'Streams' }, pagedTable(signal, {
-  async load(cursor, current) {
-    const page = await api('/v1/streams', { query: { limit: PAGE_ROWS, ...cursor }, signal: current });
-    const next = page.next_after && { after: page.next_after, through: page.snapshot_through_event_id };
-    return { rows: page.streams, next };
-  },
-  columns: [
-    ['Stream', ({ source, stream }) => button(`${source}/${stream}`, () => choose({ source, stream }), 'link')],
-    ['Events', (row) => number(row.event_count), 'number'],
-  ],
-  whenEmpty: () => empty('No streams', 'The first append creates one.'),
-}));
+const streams = (signal, choose) =>
+  card(
+    { title: 'Streams' },
+    pagedTable(signal, {
+      async load(cursor, current) {
+        const page = await api('/v1/streams', {
+          query: { limit: PAGE_ROWS, ...cursor },
+          signal: current,
+        });
+        const next = page.next_after && {
+          after: page.next_after,
+          through: page.snapshot_through_event_id,
+        };
+        return { rows: page.streams, next };
+      },
+      columns: [
+        [
+          'Stream',
+          ({ source, stream }) =>
+            button(`${source}/${stream}`, () => choose({ source, stream }), 'link'),
+        ],
+        ['Events', (row) => number(row.event_count), 'number'],
+      ],
+      whenEmpty: () => empty('No streams', 'The first append creates one.'),
+    }),
+  );
 
 /** @param {AbortSignal} signal */
-const signedHead = (signal) => card(
-  { title: 'Signed head', note: 'Keep a copy elsewhere to prove later that the history was not changed.' },
-  live(signal, async (current) => {
-    const head = await api('/v1/head', { signal: current });
-    return div('padded stack',
-      facts({ Events: number(head.frontier_event_count), Hash: code(head.chain_head), 'Key ID': code(head.key_id) }),
-      button('Download head', () => download('head.json', new Blob([`${JSON.stringify(head)}\n`]))));
-  }));
+const signedHead = (signal) =>
+  card(
+    {
+      title: 'Signed head',
+      note: 'Keep a copy elsewhere to prove later that the history was not changed.',
+    },
+    live(signal, async (current) => {
+      const head = await api('/v1/head', { signal: current });
+      return div(
+        'padded stack',
+        facts({
+          Events: number(head.frontier_event_count),
+          Hash: code(head.chain_head),
+          'Key ID': code(head.key_id),
+        }),
+        button('Download head', () =>
+          download('head.json', new Blob([`${JSON.stringify(head)}\n`])),
+        ),
+      );
+    }),
+  );
 
 /** @type {import('./main.js').View} */
 export async function historyView(signal) {

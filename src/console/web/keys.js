@@ -1,6 +1,17 @@
 // A project's keys and shared links: list, create and revoke.
 import { api, post, projectPath } from './api.js';
-import { badge, button, card, code, codeBlock, empty, field, select, textField, time } from './components.js';
+import {
+  badge,
+  button,
+  card,
+  code,
+  codeBlock,
+  empty,
+  field,
+  select,
+  textField,
+  time,
+} from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { h } from './dom.js';
 import { pageOf, pagedTable } from './live.js';
@@ -21,18 +32,38 @@ const SCOPES = {
 
 /** @param {string} path */
 function createKey(path) {
-  const scopes = h('fieldset', {}, h('legend', {}, 'Scopes'), Object.entries(SCOPES).map(([value, text]) =>
-    h('label', {}, h('input', { type: 'checkbox', name: 'scope', value }), text, code(value))));
-  const kind = select(Object.entries(KINDS), 'service', (value) => (scopes.hidden = value !== 'service'));
+  const scopes = h(
+    'fieldset',
+    {},
+    h('legend', {}, 'Scopes'),
+    Object.entries(SCOPES).map(([value, text]) =>
+      h('label', {}, h('input', { type: 'checkbox', name: 'scope', value }), text, code(value)),
+    ),
+  );
+  const kind = select(
+    Object.entries(KINDS),
+    'service',
+    (value) => (scopes.hidden = value !== 'service'),
+  );
   /** @param {FormData} data */
   async function action(data) {
     const secret = kind.value === 'service';
-    const { token } =
-      await post(path, { kind: kind.value, name: data.get('name'), scopes: secret ? data.getAll('scope') : undefined });
-    showDetails('Key created', [secret && h('p', {}, 'Copy it now. It is not shown again.'), codeBlock(token)]);
+    const { token } = await post(path, {
+      kind: kind.value,
+      name: data.get('name'),
+      scopes: secret ? data.getAll('scope') : undefined,
+    });
+    showDetails('Key created', [
+      secret && h('p', {}, 'Copy it now. It is not shown again.'),
+      codeBlock(token),
+    ]);
   }
-  ask({ title: 'New key', confirm: 'Create key', action },
-    field('Name', h('input', { name: 'name', required: true, autocapitalize: 'off' })), field('Kind', kind), scopes);
+  ask(
+    { title: 'New key', confirm: 'Create key', action },
+    field('Name', h('input', { name: 'name', required: true, autocapitalize: 'off' })),
+    field('Kind', kind),
+    scopes,
+  );
 }
 
 /** @param {import('./api.js').Json} key */
@@ -42,37 +73,68 @@ const isLink = ({ scopes }) => scopes.join() === 'reports:read';
 export function createLink(project) {
   /** @param {FormData} data */
   async function action(data) {
-    const { token } = await post(`${projectPath(project)}/keys`, { kind: 'service', name: data.get('name'), scopes: ['reports:read'] });
-    showDetails('Link created', [h('p', {}, 'Copy it now. It is not shown again. You can revoke it on the Keys tab.'),
-      codeBlock(`${location.origin}/console/#/shared/${token}`)]);
+    const { token } = await post(`${projectPath(project)}/keys`, {
+      kind: 'service',
+      name: data.get('name'),
+      scopes: ['reports:read'],
+    });
+    showDetails('Link created', [
+      h('p', {}, 'Copy it now. It is not shown again. You can revoke it on the Keys tab.'),
+      codeBlock(`${location.origin}/console/#/shared/${token}`),
+    ]);
   }
-  ask({ title: 'Share the reports', confirm: 'Create link', action },
-    h('p', {}, 'Anyone with the link can see traffic, trends, funnels and retention, including page paths and event names, ' +
-      'until you revoke it. They cannot see persons, run SQL or change anything.'),
-    textField('Name', 'name', { required: true, value: 'shared-link' }));
+  ask(
+    { title: 'Share the reports', confirm: 'Create link', action },
+    h(
+      'p',
+      {},
+      'Anyone with the link can see traffic, trends, funnels and retention, including page paths and event names, ' +
+        'until you revoke it. They cannot see persons, run SQL or change anything.',
+    ),
+    textField('Name', 'name', { required: true, value: 'shared-link' }),
+  );
 }
 
 /** @param {string} path @param {import('./api.js').Json} key */
 function revokeKey(path, key) {
   const action = () => api(`${path}/${key.id}`, { method: 'DELETE' });
-  ask({ title: `Revoke “${key.name}”?`, confirm: 'Revoke key', destructive: true, action },
-    h('p', {}, `${isLink(key) ? 'The link stops working' : 'Requests that use this key fail from now on'}. This cannot be undone.`));
+  ask(
+    { title: `Revoke “${key.name}”?`, confirm: 'Revoke key', destructive: true, action },
+    h(
+      'p',
+      {},
+      `${isLink(key) ? 'The link stops working' : 'Requests that use this key fail from now on'}. This cannot be undone.`,
+    ),
+  );
 }
 
 /** @type {import('./projects.js').Tab} */
 export function keysTab(signal, { id }) {
   const path = `${projectPath(id)}/keys`;
-  const actions = [button('New shared link', () => createLink(id)), button('New key', () => createKey(path), 'primary')];
-  return card({ title: 'Keys', actions }, pagedTable(signal, {
-    load: async (start, current) => pageOf((await api(path, { signal: current })).keys.reverse(), start),
-    columns: [
-      ['Name', (key) => key.name],
-      ['Kind', (key) => (isLink(key) ? 'Shared link' : KINDS[key.kind])],
-      ['Token or scopes', (key) => code(key.token ?? key.scopes.join(', '))],
-      ['Created', (key) => time(key.created_at)],
-      ['Actions', (key) => (key.revoked_at ? badge('Revoked') : button('Revoke', () => revokeKey(path, key), 'danger')),
-        'actions'],
-    ],
-    whenEmpty: () => empty('No keys', 'Create one to send or query events.'),
-  }));
+  const actions = [
+    button('New shared link', () => createLink(id)),
+    button('New key', () => createKey(path), 'primary'),
+  ];
+  return card(
+    { title: 'Keys', actions },
+    pagedTable(signal, {
+      load: async (start, current) =>
+        pageOf((await api(path, { signal: current })).keys.reverse(), start),
+      columns: [
+        ['Name', (key) => key.name],
+        ['Kind', (key) => (isLink(key) ? 'Shared link' : KINDS[key.kind])],
+        ['Token or scopes', (key) => code(key.token ?? key.scopes.join(', '))],
+        ['Created', (key) => time(key.created_at)],
+        [
+          'Actions',
+          (key) =>
+            key.revoked_at
+              ? badge('Revoked')
+              : button('Revoke', () => revokeKey(path, key), 'danger'),
+          'actions',
+        ],
+      ],
+      whenEmpty: () => empty('No keys', 'Create one to send or query events.'),
+    }),
+  );
 }

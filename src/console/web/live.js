@@ -15,11 +15,12 @@ const IDLE_RATIO = 10; // a slow request is repeated less often
 export const refreshAll = () => dispatchEvent(new Event('refresh'));
 
 /** A button that posts to the API. @param {string} label @param {string} path @param {string} done */
-export const postButton = (label, path, done) => button(label, async () => {
-  await post(path);
-  toast(done);
-  refreshAll();
-});
+export const postButton = (label, path, done) =>
+  button(label, async () => {
+    await post(path);
+    toast(done);
+    refreshAll();
+  });
 
 /**
  * Renders now and repeatedly while the tab is visible. After a failure the last content stays, below the error.
@@ -50,7 +51,10 @@ export function live(signal, render, refreshMs = REFRESH_MS) {
       content.querySelector('.loading')?.remove();
       patch(problem, failure(error, refresh));
     }
-    timer = setTimeout(refresh, Math.min(60000, Math.max(refreshMs, IDLE_RATIO * (performance.now() - started))));
+    timer = setTimeout(
+      refresh,
+      Math.min(60000, Math.max(refreshMs, IDLE_RATIO * (performance.now() - started))),
+    );
   }
 
   function reload() {
@@ -69,9 +73,20 @@ export function live(signal, render, refreshMs = REFRESH_MS) {
 export function pager(page, more, go) {
   /** @param {string} label @param {boolean} enabled @param {number} target */
   const step = (label, enabled, target) =>
-    h('button', { type: 'button', 'aria-disabled': String(!enabled), onclick: () => enabled && go(target) }, label);
-  return (page > 0 || more) &&
-    div('pager', div('muted', `Page ${page + 1}`), step('Previous', page > 0, page - 1), step('Next', more, page + 1));
+    h(
+      'button',
+      { type: 'button', 'aria-disabled': String(!enabled), onclick: () => enabled && go(target) },
+      label,
+    );
+  return (
+    (page > 0 || more) &&
+    div(
+      'pager',
+      div('muted', `Page ${page + 1}`),
+      step('Previous', page > 0, page - 1),
+      step('Next', more, page + 1),
+    )
+  );
 }
 
 /**
@@ -87,15 +102,30 @@ export function pagedTable(signal, { load, columns, whenEmpty, refreshMs }) {
   /** @type {unknown[]} */
   const cursors = [undefined];
   let page = 0;
-  const region = live(signal, async (current) => {
-    let result = await load(cursors[page], current);
-    while (result.rows.length === 0 && page > 0) result = await load(cursors[--page], current);
-    cursors[page + 1] = result.next;
-    const flat = result.rows.map((row) => Object.fromEntries(Object.entries(row).map(([name, value]) =>
-      [name, value && typeof value === 'object' ? JSON.stringify(value) : value])));
-    const csv = div('row end', csvButton(`${routePath().split('/').pop()} page ${page + 1}`, flat));
-    return result.rows.length ? [table(columns, result.rows), csv, pager(page, result.next != null, go)] : whenEmpty();
-  }, refreshMs);
+  const region = live(
+    signal,
+    async (current) => {
+      let result = await load(cursors[page], current);
+      while (result.rows.length === 0 && page > 0) result = await load(cursors[--page], current);
+      cursors[page + 1] = result.next;
+      const flat = result.rows.map((row) =>
+        Object.fromEntries(
+          Object.entries(row).map(([name, value]) => [
+            name,
+            value && typeof value === 'object' ? JSON.stringify(value) : value,
+          ]),
+        ),
+      );
+      const csv = div(
+        'row end',
+        csvButton(`${routePath().split('/').pop()} page ${page + 1}`, flat),
+      );
+      return result.rows.length
+        ? [table(columns, result.rows), csv, pager(page, result.next != null, go)]
+        : whenEmpty();
+    },
+    refreshMs,
+  );
 
   /** @param {number} target */
   function go(target) {
@@ -112,5 +142,7 @@ export function pagedTable(signal, { load, columns, whenEmpty, refreshMs }) {
 }
 
 /** One page of a list that the API returns whole. @param {Json[]} rows @param {number} [start] */
-export const pageOf = (rows, start = 0) =>
-  ({ rows: rows.slice(start, start + PAGE_ROWS), next: start + PAGE_ROWS < rows.length ? start + PAGE_ROWS : null });
+export const pageOf = (rows, start = 0) => ({
+  rows: rows.slice(start, start + PAGE_ROWS),
+  next: start + PAGE_ROWS < rows.length ? start + PAGE_ROWS : null,
+});

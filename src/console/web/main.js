@@ -1,6 +1,26 @@
 // The entry point: sign-in, navigation, and the view that the URL's fragment names.
-import { TOKEN_KEY, caller, can, isShared, keyInUrl, loadCaller, sharedKey, signIn, signOut } from './api.js';
-import { button, codeBlock, empty, failure, field, form, link, loading, pageHeader } from './components.js';
+import {
+  TOKEN_KEY,
+  caller,
+  can,
+  isShared,
+  keyInUrl,
+  loadCaller,
+  sharedKey,
+  signIn,
+  signOut,
+} from './api.js';
+import {
+  button,
+  codeBlock,
+  empty,
+  failure,
+  field,
+  form,
+  link,
+  loading,
+  pageHeader,
+} from './components.js';
 import { closeDialog } from './dialog.js';
 import { div, h, replace, svg } from './dom.js';
 import { filesView } from './files.js';
@@ -16,13 +36,36 @@ import { sharedView } from './shared.js';
 
 /** @type {{ name: string, view: View, allowed: () => boolean, icon: string }[]} */
 const SECTIONS = [
-  { name: 'overview', view: overviewView, allowed: () => can('instance:admin'), icon: 'M2 10h4l2-6 4 12 2-6h4' },
-  { name: 'projects', view: projectsView, allowed: () => can('instance:admin') || caller.project !== null,
-    icon: 'M3 3h5v5H3zM12 3h5v5h-5zM3 12h5v5H3zM12 12h5v5h-5z' },
-  { name: 'query', view: queryView, allowed: () => can('query:read'), icon: 'M3 5l5 5-5 5M11 15h6' },
-  { name: 'history', view: historyView, allowed: () => can('history:read'),
-    icon: 'M10 3a7 7 0 1 0 0 14a7 7 0 1 0 0-14M10 6v4l3 2' },
-  { name: 'files', view: filesView, allowed: () => can('deliveries:read'), icon: 'M4 3h7l5 5v9H4zM11 3v5h5' },
+  {
+    name: 'overview',
+    view: overviewView,
+    allowed: () => can('instance:admin'),
+    icon: 'M2 10h4l2-6 4 12 2-6h4',
+  },
+  {
+    name: 'projects',
+    view: projectsView,
+    allowed: () => can('instance:admin') || caller.project !== null,
+    icon: 'M3 3h5v5H3zM12 3h5v5h-5zM3 12h5v5H3zM12 12h5v5h-5z',
+  },
+  {
+    name: 'query',
+    view: queryView,
+    allowed: () => can('query:read'),
+    icon: 'M3 5l5 5-5 5M11 15h6',
+  },
+  {
+    name: 'history',
+    view: historyView,
+    allowed: () => can('history:read'),
+    icon: 'M10 3a7 7 0 1 0 0 14a7 7 0 1 0 0-14M10 6v4l3 2',
+  },
+  {
+    name: 'files',
+    view: filesView,
+    allowed: () => can('deliveries:read'),
+    icon: 'M4 3h7l5 5v9H4zM11 3v5h5',
+  },
 ];
 
 const app = /** @type {HTMLElement} */ (document.getElementById('app'));
@@ -35,7 +78,8 @@ function leaveView() {
   return currentView.signal;
 }
 
-const brand = () => div('brand', h('img', { src: 'logo.svg', alt: '', width: 28, height: 28 }), 'Tallyman');
+const brand = () =>
+  div('brand', h('img', { src: 'logo.svg', alt: '', width: 28, height: 28 }), 'Tallyman');
 
 /** @param {unknown} [reason] */
 function showSignIn(reason) {
@@ -43,46 +87,92 @@ function showSignIn(reason) {
   forgetChoices();
   caller.scopes = [];
   const problem = div('', reason ? failure(reason) : null);
-  const key = h('input', { type: 'password', required: true, placeholder: 'tms_…', autocomplete: 'off' });
-  const submit = () => signIn({ key: key.value.trim() }).then(route, (error) => replace(problem, failure(error)));
+  const key = h('input', {
+    type: 'password',
+    required: true,
+    placeholder: 'tms_…',
+    autocomplete: 'off',
+  });
+  const submit = () =>
+    signIn({ key: key.value.trim() }).then(route, (error) => replace(problem, failure(error)));
   document.title = 'Sign in · Tallyman';
-  replace(app, h('main', { class: 'sign-in' }, brand(), form('card stack', submit,
-    h('h1', {}, 'Sign in'), problem,
-    h('p', {}, 'Run this on the server, then open the link it prints:'), codeBlock('tallyman console'),
-    field('Or paste a service key', key), h('button', { class: 'primary' }, 'Sign in'))));
+  replace(
+    app,
+    h(
+      'main',
+      { class: 'sign-in' },
+      brand(),
+      form(
+        'card stack',
+        submit,
+        h('h1', {}, 'Sign in'),
+        problem,
+        h('p', {}, 'Run this on the server, then open the link it prints:'),
+        codeBlock('tallyman console'),
+        field('Or paste a service key', key),
+        h('button', { class: 'primary' }, 'Sign in'),
+      ),
+    ),
+  );
 }
 
 /** @param {string | undefined} active */
 function sidebar(active) {
   const links = SECTIONS.filter(({ allowed }) => allowed()).map(({ name, icon }) =>
-    h('a', { href: `#/${name}`, 'aria-current': name === active && 'page' },
-      svg('svg', { viewBox: '0 0 20 20', 'aria-hidden': 'true' }, svg('path', { d: icon })), capitalize(name)));
-  return h('header', { class: 'sidebar' }, brand(), h('nav', { 'aria-label': 'Main' }, links),
-    div('account', div('muted', can('instance:admin') ? 'Administrator' : caller.name),
-      button('Sign out', () => signOut().then(() => showSignIn()))));
+    h(
+      'a',
+      { href: `#/${name}`, 'aria-current': name === active && 'page' },
+      svg('svg', { viewBox: '0 0 20 20', 'aria-hidden': 'true' }, svg('path', { d: icon })),
+      capitalize(name),
+    ),
+  );
+  return h(
+    'header',
+    { class: 'sidebar' },
+    brand(),
+    h('nav', { 'aria-label': 'Main' }, links),
+    div(
+      'account',
+      div('muted', can('instance:admin') ? 'Administrator' : caller.name),
+      button('Sign out', () => signOut().then(() => showSignIn())),
+    ),
+  );
 }
 
 /** @type {View} */
 const unavailableView = async () => [
   pageHeader('Not available', ''),
-  div('card', empty('Nothing to show here', 'This page does not exist, or your key lacks the scope for it.',
-    link('Go to the start page', '', 'button'))),
+  div(
+    'card',
+    empty(
+      'Nothing to show here',
+      'This page does not exist, or your key lacks the scope for it.',
+      link('Go to the start page', '', 'button'),
+    ),
+  ),
 ];
 
 /** @param {AbortSignal} signal */
 async function showView(signal) {
   const [name, ...path] = routePath().slice(2).split('/');
   const section = SECTIONS.find((each) => each.allowed() && (!name || each.name === name));
-  const view = isShared ? sharedView : section?.view ?? unavailableView;
+  const view = isShared ? sharedView : (section?.view ?? unavailableView);
   const main = h('main', { tabindex: -1 }, loading());
-  replace(app, isShared ? div('shared', main, h('footer', {}, brand())) : div('shell', sidebar(section?.name), main));
+  replace(
+    app,
+    isShared
+      ? div('shared', main, h('footer', {}, brand()))
+      : div('shell', sidebar(section?.name), main),
+  );
   main.focus();
   try {
     replace(main, await view(signal, path));
   } catch (error) {
     replace(main, pageHeader(capitalize(section?.name ?? ''), ''), failure(error, route));
   }
-  main.querySelector('.tabs [aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'center' });
+  main
+    .querySelector('.tabs [aria-current]')
+    ?.scrollIntoView({ block: 'nearest', inline: 'center' });
   if (!signal.aborted) document.title = `${main.querySelector('h1')?.textContent} · Tallyman`;
 }
 
@@ -105,7 +195,9 @@ async function route() {
 }
 
 addEventListener('hashchange', route);
-addEventListener('sessionend', () => showSignIn('Your session has ended. Sign in again to continue.'));
+addEventListener('sessionend', () =>
+  showSignIn('Your session has ended. Sign in again to continue.'),
+);
 // Another tab signed in or out.
 addEventListener('storage', (event) => event.key === TOKEN_KEY && !isShared && location.reload());
 route();

@@ -11,7 +11,10 @@ import { problemList } from './problems.js';
 
 /** Per second, between two samples. @param {Json} from @param {Json} to @param {string} counter */
 const rate = (from, to, counter) =>
-  Math.max(0, (1000 * (to[counter] - from[counter])) / Math.max(1000, to.uptime_ms - from.uptime_ms));
+  Math.max(
+    0,
+    (1000 * (to[counter] - from[counter])) / Math.max(1000, to.uptime_ms - from.uptime_ms),
+  );
 
 /** @param {Json[]} samples */
 function charts(samples) {
@@ -20,16 +23,34 @@ function charts(samples) {
   const now = samples[samples.length - 1];
   const times = points.map(({ uptime_ms }) => parseTime(now.at) - now.uptime_ms + uptime_ms);
   /** @param {string} name @param {string} counter */
-  const rates = (name, counter) => ({ name, values: points.map((to, index) => rate(samples[index], to, counter)) });
+  const rates = (name, counter) => ({
+    name,
+    values: points.map((to, index) => rate(samples[index], to, counter)),
+  });
   /** @param {string} title @param {string} note @param {import('./chart.js').Series[]} series */
-  const chart = (title, note, ...series) => card({ title, note }, times.length > 1 ? lineChart({ times, series })
-    : empty('Collecting data', 'The chart appears in a few seconds.'));
+  const chart = (title, note, ...series) =>
+    card(
+      { title, note },
+      times.length > 1
+        ? lineChart({ times, series })
+        : empty('Collecting data', 'The chart appears in a few seconds.'),
+    );
   return [
-    chart('Events', 'Per second', rates('Accepted', 'events_accepted'), rates('Delivered', 'events_delivered')),
-    div('columns',
-      chart('Backlog', 'Events waiting', { name: 'Waiting', values: points.map((point) => point.events_pending) }),
+    chart(
+      'Events',
+      'Per second',
+      rates('Accepted', 'events_accepted'),
+      rates('Delivered', 'events_delivered'),
+    ),
+    div(
+      'columns',
+      chart('Backlog', 'Events waiting', {
+        name: 'Waiting',
+        values: points.map((point) => point.events_pending),
+      }),
       chart('History', 'Batches per second', rates('Appended', 'history_batches')),
-      chart('Uploads', 'Bytes per second', rates('Received', 'upload_bytes'))),
+      chart('Uploads', 'Bytes per second', rates('Received', 'upload_bytes')),
+    ),
   ];
 }
 
@@ -39,16 +60,30 @@ function figures(status, activity) {
   const { samples, projects } = activity;
   const now = samples[samples.length - 1];
   const earlier = samples.find(({ uptime_ms }) => uptime_ms >= now.uptime_ms - 60000) ?? now;
-  const [oldest] = projects.flatMap(({ delivery }) => delivery.oldest_pending_received_at ?? []).sort();
+  const [oldest] = projects
+    .flatMap(({ delivery }) => delivery.oldest_pending_received_at ?? [])
+    .sort();
   /** @param {string} counter */
-  const perSecond = (counter) => [compact(Number(rate(earlier, now, counter).toFixed(2))), h('small', {}, ' events/s')];
+  const perSecond = (counter) => [
+    compact(Number(rate(earlier, now, counter).toFixed(2))),
+    h('small', {}, ' events/s'),
+  ];
   return stats(
     ['Intake', perSecond('events_accepted'), `${number(now.events_accepted)} since startup`],
     ['Delivery', perSecond('events_delivered'), `${number(now.events_delivered)} since startup`],
-    ['Backlog', number(status.queue?.pending),
-      oldest ? `Oldest is ${duration(parseTime(now.at) - parseTime(oldest))} old` : 'Nothing is waiting'],
-    ['Free disk space', 'disk_free_bytes' in activity ? bytes(activity.disk_free_bytes) : 'Unknown',
-      `History uses ${bytes(status.journal.stored_bytes)}`]);
+    [
+      'Backlog',
+      number(status.queue?.pending),
+      oldest
+        ? `Oldest is ${duration(parseTime(now.at) - parseTime(oldest))} old`
+        : 'Nothing is waiting',
+    ],
+    [
+      'Free disk space',
+      'disk_free_bytes' in activity ? bytes(activity.disk_free_bytes) : 'Unknown',
+      `History uses ${bytes(status.journal.stored_bytes)}`,
+    ],
+  );
 }
 
 /** @type {import('./main.js').View} */
@@ -56,20 +91,35 @@ export async function overviewView(signal) {
   const version = div('', '\u00a0');
   const health = div('');
   const body = live(signal, async (current) => {
-    const [status, activity] = await Promise.all(['status', 'activity'].map((name) =>
-      api(`/api/v1/${name}`, { signal: current }))).catch((error) => {
+    const [status, activity] = await Promise.all(
+      ['status', 'activity'].map((name) => api(`/api/v1/${name}`, { signal: current })),
+    ).catch((error) => {
       if (!current.aborted) health.replaceChildren(badge('Status unknown', 'bad'));
       throw error;
     });
     const { problems, backup } = status;
-    version.textContent = `Version ${status.version} · running for ${duration(status.uptime_ms)} · ` +
-      (backup.age_seconds === null ? 'no backup yet' : `backed up ${duration(1000 * backup.age_seconds)} ago`);
-    health.replaceChildren(problems.length === 0 ? badge('Healthy', 'good')
-      : badge(count(problems.length, 'problem'), problems[0].critical ? 'bad' : 'warn'));
+    version.textContent =
+      `Version ${status.version} · running for ${duration(status.uptime_ms)} · ` +
+      (backup.age_seconds === null
+        ? 'no backup yet'
+        : `backed up ${duration(1000 * backup.age_seconds)} ago`);
+    health.replaceChildren(
+      problems.length === 0
+        ? badge('Healthy', 'good')
+        : badge(count(problems.length, 'problem'), problems[0].critical ? 'bad' : 'warn'),
+    );
     return [
       problemList(problems),
-      activity.projects.length === 0 && problems.length === 0 && div('card', empty('Start with a project',
-        'A project gives you a token for your SDKs.', link('Go to projects', 'projects', 'button primary'))),
+      activity.projects.length === 0 &&
+        problems.length === 0 &&
+        div(
+          'card',
+          empty(
+            'Start with a project',
+            'A project gives you a token for your SDKs.',
+            link('Go to projects', 'projects', 'button primary'),
+          ),
+        ),
       figures(status, activity),
       ...charts(activity.samples),
     ];

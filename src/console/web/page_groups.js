@@ -12,17 +12,60 @@ export function pageGroupsCard(signal, project) {
   /** @returns {Promise<string[]>} */
   const load = async () => (await api(projectPath(project), { signal })).page_groups ?? [];
   /** @param {FormData} data */
-  const action = (data) => api(projectPath(project), { method: 'PATCH',
-    body: { page_groups: String(data.get('patterns')).split('\n').map((line) => line.trim()).filter(Boolean) } });
-  const edit = async () => ask({ title: 'Page groups', confirm: 'Save page groups', action },
-    h('p', { class: 'muted' }, prose('`:name` matches one segment, and a final `*` the rest. The first matching pattern names the page.')),
-    field('Patterns, one per line', h('textarea',
-      { name: 'patterns', rows: 8, placeholder: '/orders/:id\n/docs/*', autocapitalize: 'off', spellcheck: 'false' },
-      (await load()).join('\n'))));
-  const list = live(signal, async () => {
-    const patterns = await load();
-    return div('padded', patterns.length ? patterns.map((pattern) => div('', code(pattern))) : div('muted', 'Each path is its own page.'));
-  }, REFRESH_MS);
-  return card({ title: 'Page groups', actions: button('Edit page groups', edit),
-    note: 'Reports count the paths that match a pattern as one page, also for past events. Stored events do not change.' }, list);
+  const action = (data) =>
+    api(projectPath(project), {
+      method: 'PATCH',
+      body: {
+        page_groups: String(data.get('patterns'))
+          .split('\n')
+          .map((line) => line.trim())
+          .filter(Boolean),
+      },
+    });
+  const edit = async () =>
+    ask(
+      { title: 'Page groups', confirm: 'Save page groups', action },
+      h(
+        'p',
+        { class: 'muted' },
+        prose(
+          '`:name` matches one segment, and a final `*` the rest. The first matching pattern names the page.',
+        ),
+      ),
+      field(
+        'Patterns, one per line',
+        h(
+          'textarea',
+          {
+            name: 'patterns',
+            rows: 8,
+            placeholder: '/orders/:id\n/docs/*',
+            autocapitalize: 'off',
+            spellcheck: 'false',
+          },
+          (await load()).join('\n'),
+        ),
+      ),
+    );
+  const list = live(
+    signal,
+    async () => {
+      const patterns = await load();
+      return div(
+        'padded',
+        patterns.length
+          ? patterns.map((pattern) => div('', code(pattern)))
+          : div('muted', 'Each path is its own page.'),
+      );
+    },
+    REFRESH_MS,
+  );
+  return card(
+    {
+      title: 'Page groups',
+      actions: button('Edit page groups', edit),
+      note: 'Reports count the paths that match a pattern as one page, also for past events. Stored events do not change.',
+    },
+    list,
+  );
 }

@@ -11,11 +11,22 @@ const DAY_MS = 864e5;
 const DAYS_MAX = 3660;
 /** A number is the parameter `days`, and a word the parameter `range`. @type {[string, string][]} */
 const RANGES = [
-  ['1', 'Today'], ['yesterday', 'Yesterday'], ['7', 'Last 7 days'], ['30', 'Last 30 days'], ['90', 'Last 90 days'],
-  ['365', 'Last 365 days'], ['month', 'This month'], ['last-month', 'Last month'], ['all', 'All time'],
+  ['1', 'Today'],
+  ['yesterday', 'Yesterday'],
+  ['7', 'Last 7 days'],
+  ['30', 'Last 30 days'],
+  ['90', 'Last 90 days'],
+  ['365', 'Last 365 days'],
+  ['month', 'This month'],
+  ['last-month', 'Last month'],
+  ['all', 'All time'],
 ];
 /** The API's names for the ranges that the server resolves. */
-const API_RANGES = new Map([['yesterday', 'yesterday'], ['month', 'this_month'], ['last-month', 'last_month']]);
+const API_RANGES = new Map([
+  ['yesterday', 'yesterday'],
+  ['month', 'this_month'],
+  ['last-month', 'last_month'],
+]);
 const NO_PERIOD = { range: '', days: '', from: '', to: '', interval: '' };
 
 const localZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
@@ -51,7 +62,10 @@ export function period(params) {
 export function periodParams({ range, from, to, days = 30 }) {
   if (range) return { range: [...API_RANGES].find(([, name]) => name === range)?.[0] };
   if (!to) return from ? { range: 'since', from } : { days };
-  return { from: from ?? new Date(Date.parse(to) - (days - 1) * DAY_MS).toISOString().slice(0, 10), to };
+  return {
+    from: from ?? new Date(Date.parse(to) - (days - 1) * DAY_MS).toISOString().slice(0, 10),
+    to,
+  };
 }
 
 /** @param {Json} request */
@@ -80,9 +94,14 @@ export function withPeriodOf(source, params) {
  */
 export function intervalOf(params, most = 100) {
   const { range, from, to, days } = period(params);
-  const length = from && to ? (Date.parse(to) - Date.parse(from)) / DAY_MS + 1 : days ?? (range === 'yesterday' ? 1 : 31);
-  return params.get('interval') ??
-    (24 * length <= most ? 'hour' : length <= most ? 'day' : length <= 7 * most ? 'week' : 'month');
+  const length =
+    from && to
+      ? (Date.parse(to) - Date.parse(from)) / DAY_MS + 1
+      : (days ?? (range === 'yesterday' ? 1 : 31));
+  return (
+    params.get('interval') ??
+    (24 * length <= most ? 'hour' : length <= most ? 'day' : length <= 7 * most ? 'week' : 'month')
+  );
 }
 
 /** The index of the interval that contains the current time, or -1. @param {string[]} starts @param {URLSearchParams} params */
@@ -90,14 +109,19 @@ export function currentInterval(starts, params) {
   const { range, to, timezone } = period(params);
   const today = todayIn(timezone);
   if (range ? range !== 'this_month' : to && to < today) return -1;
-  return starts.findLastIndex((start) => (start.includes('T') ? Date.parse(start) <= Date.now() : start <= today));
+  return starts.findLastIndex((start) =>
+    start.includes('T') ? Date.parse(start) <= Date.now() : start <= today,
+  );
 }
 
 /** The start of the first month with events. @param {AbortSignal} signal @param {string} project @param {string} timezone */
 async function firstMonth(signal, project, timezone) {
   const days = DAYS_MAX - 31; // leaves room for the rest of that month
   const { points } = await report(project, 'trend', { days, timezone, interval: 'month' }, signal);
-  return points.find((/** @type {Json} */ { events }) => events)?.start ?? `${todayIn(timezone).slice(0, 8)}01`;
+  return (
+    points.find((/** @type {Json} */ { events }) => events)?.start ??
+    `${todayIn(timezone).slice(0, 8)}01`
+  );
 }
 
 /** @param {AbortSignal} signal @param {string} project @param {URLSearchParams} params @param {import('./analysis.js').Update} update */
@@ -113,9 +137,14 @@ export function periodPicker(signal, project, params, update) {
   async function choose(value) {
     if (value === 'custom') {
       range.value = current;
-      ask({ title: 'Custom period', confirm: 'Apply', action }, div('pair',
-        textField('First day', 'from', { type: 'date', required: true, value: from }),
-        textField('Last day', 'to', { type: 'date', required: true, value: to })));
+      ask(
+        { title: 'Custom period', confirm: 'Apply', action },
+        div(
+          'pair',
+          textField('First day', 'from', { type: 'date', required: true, value: from }),
+          textField('Last day', 'to', { type: 'date', required: true, value: to }),
+        ),
+      );
     } else if (value === 'all') {
       const first = await firstMonth(signal, project, timezone);
       if (range.isConnected) update({ ...NO_PERIOD, range: value, from: first });
@@ -124,14 +153,19 @@ export function periodPicker(signal, project, params, update) {
     }
   }
   const ranges = new Map(RANGES);
-  const current = days === undefined ? params.get('range') ?? 'dates' : String(days);
+  const current = days === undefined ? (params.get('range') ?? 'dates') : String(days);
   if (!ranges.has(current)) ranges.set(current, periodLabel({ from, to, days }));
-  const range = select([...ranges, ['custom', 'Custom…']], current, (value) => choose(value).catch((error) => {
-    range.value = current;
-    if (!signal.aborted) toast(errorText(error), true);
-  }));
-  const zone = select([...new Set([timezone, defaultZone, localZone(), 'UTC'])].map((name) => [name, name]), timezone,
-    (value) => update({ timezone: value }));
+  const range = select([...ranges, ['custom', 'Custom…']], current, (value) =>
+    choose(value).catch((error) => {
+      range.value = current;
+      if (!signal.aborted) toast(errorText(error), true);
+    }),
+  );
+  const zone = select(
+    [...new Set([timezone, defaultZone, localZone(), 'UTC'])].map((name) => [name, name]),
+    timezone,
+    (value) => update({ timezone: value }),
+  );
   range.ariaLabel = 'Period';
   zone.ariaLabel = 'Time zone';
   return div('row', zone.length > 1 && named('zone', zone), named('period', range));

@@ -1,6 +1,18 @@
 // The search for persons, and one person's profile, ids and timeline.
 import { api, apiExact, can, projectPath, runSql } from './api.js';
-import { badge, button, card, code, empty, facts, form, link, preview, stats, time } from './components.js';
+import {
+  badge,
+  button,
+  card,
+  code,
+  empty,
+  facts,
+  form,
+  link,
+  preview,
+  stats,
+  time,
+} from './components.js';
 import { div, h } from './dom.js';
 import { erasePerson, erasureList, erasureReport } from './erasure.js';
 import { EVENT_FIELDS, detailCell, nameCell, personRoute } from './events.js';
@@ -17,11 +29,15 @@ const IDLE_MS = 60000;
 const textOf = (value) => (typeof value === 'string' ? value : '');
 
 /** @param {Json} person */
-const displayName = ({ properties: { name, email, $name, $email } = {}, distinct_ids: ids, person_id: id }) =>
-  textOf(name) || textOf($name) || textOf(email) || textOf($email) || ids[0] || id;
+const displayName = ({
+  properties: { name, email, $name, $email } = {},
+  distinct_ids: ids,
+  person_id: id,
+}) => textOf(name) || textOf($name) || textOf(email) || textOf($email) || ids[0] || id;
 
 /** @param {Json} person */
-const kindBadge = ({ is_identified: identified }) => (identified ? badge('Identified', 'good') : badge('Anonymous'));
+const kindBadge = ({ is_identified: identified }) =>
+  identified ? badge('Identified', 'good') : badge('Anonymous');
 
 /** The persons of the latest events. Only their profiles are joined, because all of them may not fit in memory. */
 const LATEST_SQL = `WITH (SELECT groupArray((person_id, ids, latest)) FROM (
@@ -36,9 +52,18 @@ const LATEST_SQL = `WITH (SELECT groupArray((person_id, ids, latest)) FROM (
 
 /** @param {string} project @param {string} text @param {AbortSignal} signal @returns {Promise<Json[]>} */
 async function findPersons(project, text, signal) {
-  if (text) return (await api(`${projectPath(project)}/persons/search`, { query: { text, limit: PAGE_ROWS }, signal })).persons;
+  if (text)
+    return (
+      await api(`${projectPath(project)}/persons/search`, {
+        query: { text, limit: PAGE_ROWS },
+        signal,
+      })
+    ).persons;
   const { data } = await runSql(project, LATEST_SQL, signal);
-  return data.map((/** @type {Json} */ row) => ({ ...row, properties: JSON.parse(row.profile || '{}') }));
+  return data.map((/** @type {Json} */ row) => ({
+    ...row,
+    properties: JSON.parse(row.profile || '{}'),
+  }));
 }
 
 /** @param {AbortSignal} signal @param {string} project */
@@ -52,72 +77,155 @@ function search(signal, project) {
       ['IDs', (row) => preview(row.distinct_ids.join(', ')), 'wide'],
       ['Kind', kindBadge],
     ],
-    whenEmpty: () => (text() ? empty('No matching persons', 'Search for part of an ID, an email address or a name.')
-      : empty('No persons yet', 'They appear with their first event.')),
+    whenEmpty: () =>
+      text()
+        ? empty('No matching persons', 'Search for part of an ID, an email address or a name.')
+        : empty('No persons yet', 'They appear with their first event.'),
     refreshMs: IDLE_MS,
   });
-  const input = h('input', { type: 'search', 'aria-label': 'ID, email or name', placeholder: 'ID, email or name', value: text() });
+  const input = h('input', {
+    type: 'search',
+    'aria-label': 'ID, email or name',
+    placeholder: 'ID, email or name',
+    value: text(),
+  });
   const submit = () => {
     setParams({ search: input.value.trim() });
     list.restart();
   };
-  return card({ title: 'Persons', note: `The ${PAGE_ROWS} most recently active, or the best matches`,
-    actions: form('row', submit, input, h('button', {}, 'Search')) }, list);
+  return card(
+    {
+      title: 'Persons',
+      note: `The ${PAGE_ROWS} most recently active, or the best matches`,
+      actions: form('row', submit, input, h('button', {}, 'Search')),
+    },
+    list,
+  );
 }
 
 /** @param {AbortSignal} signal @param {string} project @param {string} person */
-const activity = (signal, project, person) => live(signal, async (current) => {
-  const { data: [row] } = await runSql(project, `SELECT count() AS events, uniqExactIf(session_id, session_id != '') AS sessions,
-    min(timestamp) AS first, max(timestamp) AS last FROM person_events WHERE person_id = {person:UUID}`, current, { person });
-  /** @param {string} label @param {string} at @returns {[string, import('./dom.js').Content, string]} */
-  const seen = (label, at) => [label, time(row.events ? at : null), row.events ? localTime(at) : ''];
-  return stats(['Events', number(row.events), 'All time'], ['Sessions', number(row.sessions), 'With a session ID'],
-    seen('First seen', row.first), seen('Last seen', row.last));
-}, IDLE_MS);
+const activity = (signal, project, person) =>
+  live(
+    signal,
+    async (current) => {
+      const {
+        data: [row],
+      } = await runSql(
+        project,
+        `SELECT count() AS events, uniqExactIf(session_id, session_id != '') AS sessions,
+    min(timestamp) AS first, max(timestamp) AS last FROM person_events WHERE person_id = {person:UUID}`,
+        current,
+        { person },
+      );
+      /** @param {string} label @param {string} at @returns {[string, import('./dom.js').Content, string]} */
+      const seen = (label, at) => [
+        label,
+        time(row.events ? at : null),
+        row.events ? localTime(at) : '',
+      ];
+      return stats(
+        ['Events', number(row.events), 'All time'],
+        ['Sessions', number(row.sessions), 'With a session ID'],
+        seen('First seen', row.first),
+        seen('Last seen', row.last),
+      );
+    },
+    IDLE_MS,
+  );
 
 /** @param {AbortSignal} signal @param {string} project @param {string} person */
-const timeline = (signal, project, person) => pagedTable(signal, {
-  async load(last, current) {
-    const older = last ? 'AND (timestamp, event_id) < (toDateTime64({at:String}, 6), {id:UInt64})' : '';
-    const { data } = await runSql(project, `SELECT ${EVENT_FIELDS} FROM person_events
+const timeline = (signal, project, person) =>
+  pagedTable(signal, {
+    async load(last, current) {
+      const older = last
+        ? 'AND (timestamp, event_id) < (toDateTime64({at:String}, 6), {id:UInt64})'
+        : '';
+      const { data } = await runSql(
+        project,
+        `SELECT ${EVENT_FIELDS} FROM person_events
       WHERE person_id = {person:UUID} ${older} ORDER BY timestamp DESC, event_id DESC LIMIT ${PAGE_ROWS + 1}`,
-    current, { person, ...(last && { at: last.timestamp, id: last.id }) });
-    return { rows: data.slice(0, PAGE_ROWS), next: data.length > PAGE_ROWS ? data[PAGE_ROWS - 1] : null };
-  },
-  columns: [
-    ['Event', (row) => nameCell(project, row)],
-    ['Details', detailCell, 'wide'],
-    ['Time', (row) => localTime(row.timestamp), 'number'],
-  ],
-  whenEmpty: () => empty('No events', 'None of this person’s events has been delivered.'),
-  refreshMs: IDLE_MS,
-});
+        current,
+        { person, ...(last && { at: last.timestamp, id: last.id }) },
+      );
+      return {
+        rows: data.slice(0, PAGE_ROWS),
+        next: data.length > PAGE_ROWS ? data[PAGE_ROWS - 1] : null,
+      };
+    },
+    columns: [
+      ['Event', (row) => nameCell(project, row)],
+      ['Details', detailCell, 'wide'],
+      ['Time', (row) => localTime(row.timestamp), 'number'],
+    ],
+    whenEmpty: () => empty('No events', 'None of this person’s events has been delivered.'),
+    refreshMs: IDLE_MS,
+  });
 
 /** @param {AbortSignal} signal @param {string} project @param {string} id A distinct id or a person's UUID. */
 async function personPage(signal, project, id) {
-  const person = await apiExact(`${projectPath(project)}/persons`, { query: { distinct_id: id }, signal, allow: 404 });
+  const person = await apiExact(`${projectPath(project)}/persons`, {
+    query: { distinct_id: id },
+    signal,
+    allow: 404,
+  });
   if (person.error) {
-    return div('card', empty('No such person', 'No person has this ID. It may have been erased.',
-      link('Search persons', `projects/${project}/persons`, 'button')));
+    return div(
+      'card',
+      empty(
+        'No such person',
+        'No person has this ID. It may have been erased.',
+        link('Search persons', `projects/${project}/persons`, 'button'),
+      ),
+    );
   }
   const { person_id: uuid, distinct_ids: ids, properties } = person;
   // The user's own properties come before those that SDKs add.
-  const profile = Object.entries(properties).filter(([, value]) => value !== null)
-    .sort(([a], [b]) => Number(a.startsWith('$')) - Number(b.startsWith('$')) || a.localeCompare(b));
+  const profile = Object.entries(properties)
+    .filter(([, value]) => value !== null)
+    .sort(
+      ([a], [b]) => Number(a.startsWith('$')) - Number(b.startsWith('$')) || a.localeCompare(b),
+    );
   return [
-    div('toolbar', div('row', h('h2', { class: 'name' }, displayName(person)), kindBadge(person)),
-      can('events:edit') && button('Erase person', () => erasePerson(project, person, displayName(person)), 'danger')),
+    div(
+      'toolbar',
+      div('row', h('h2', { class: 'name' }, displayName(person)), kindBadge(person)),
+      can('events:edit') &&
+        button('Erase person', () => erasePerson(project, person, displayName(person)), 'danger'),
+    ),
     activity(signal, project, uuid),
-    div('with-aside person',
+    div(
+      'with-aside person',
       card({ title: 'Timeline' }, timeline(signal, project, uuid)),
-      div('stack',
-        card({ title: 'IDs', note: ids.length > IDS_SHOWN && `The first ${IDS_SHOWN} of ${count(ids.length, 'ID')}` },
-          div('padded', facts({
-            Person: code(uuid),
-            'Distinct IDs': ids.slice(0, IDS_SHOWN).map((/** @type {string} */ each) => div('', code(each))),
-          }))),
-        card({ title: 'Profile' }, div('padded', profile.length === 0 ? div('muted', 'No properties have been set.')
-          : facts(Object.fromEntries(profile.map(([name, value]) => [name, asText(value) || '""']))))))),
+      div(
+        'stack',
+        card(
+          {
+            title: 'IDs',
+            note: ids.length > IDS_SHOWN && `The first ${IDS_SHOWN} of ${count(ids.length, 'ID')}`,
+          },
+          div(
+            'padded',
+            facts({
+              Person: code(uuid),
+              'Distinct IDs': ids
+                .slice(0, IDS_SHOWN)
+                .map((/** @type {string} */ each) => div('', code(each))),
+            }),
+          ),
+        ),
+        card(
+          { title: 'Profile' },
+          div(
+            'padded',
+            profile.length === 0
+              ? div('muted', 'No properties have been set.')
+              : facts(
+                  Object.fromEntries(profile.map(([name, value]) => [name, asText(value) || '""'])),
+                ),
+          ),
+        ),
+      ),
+    ),
   ];
 }
 

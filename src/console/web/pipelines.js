@@ -12,7 +12,8 @@ import { createExport, createWebhook } from './pipeline_forms.js';
 /** @type {Record<string, string>} */
 const REASONS = {
   requested: 'Someone paused it.',
-  restored: 'It was restored from a backup. Stop the original server and check the destination before you resume.',
+  restored:
+    'It was restored from a backup. Stop the original server and check the destination before you resume.',
   grant_revoked: 'The key whose rights it used was revoked.',
   key_unavailable: 'Its secrets cannot be decrypted. Check pipeline_key_file.',
   failing: 'The destination kept failing.',
@@ -45,10 +46,16 @@ function stateBadge({ state, error }) {
 /** @param {string} path @param {Json} pipeline */
 function controls(path, pipeline) {
   const reviewed = pipeline.reason === 'restored';
-  const resume = () => ask(
-    { title: 'Resume this pipeline?', confirm: 'Resume', action: () => post(`${path}/resume`, { reviewed }) },
-    facts({ Destination: destination(pipeline), 'Paused because': pauseReason(pipeline) }),
-    h('p', {}, 'It continues from where it stopped.'));
+  const resume = () =>
+    ask(
+      {
+        title: 'Resume this pipeline?',
+        confirm: 'Resume',
+        action: () => post(`${path}/resume`, { reviewed }),
+      },
+      facts({ Destination: destination(pipeline), 'Paused because': pauseReason(pipeline) }),
+      h('p', {}, 'It continues from where it stopped.'),
+    );
   if (pipeline.state === 'paused') return [button('Resume', resume)];
   return [
     pipeline.next_attempt_at && postButton('Retry now', `${path}/resume`, 'Retry requested.'),
@@ -59,44 +66,99 @@ function controls(path, pipeline) {
 /** @param {string} path @param {Json} pipeline */
 function webhookControls(path, pipeline) {
   if (pipeline.kind !== 'webhook') return [];
-  const test = () => ask({ title: 'Send a test item?', confirm: 'Send', async action() {
-    const { delivered, status, error } = await post(`${path}/test`, {});
-    if (!delivered) throw new Error(error ?? `The receiver responded with status ${status}.`);
-    toast(`The receiver responded with status ${status}.`);
-  } }, h('p', {}, `${destination(pipeline)} gets one signed item of the type webhook.test.`));
-  const cancel = () => ask({ title: 'Stop the replay?', confirm: 'Stop replay',
-    action: () => api(`${path}/replay`, { method: 'DELETE' }) }, h('p', {}, 'New items are still delivered.'));
+  const test = () =>
+    ask(
+      {
+        title: 'Send a test item?',
+        confirm: 'Send',
+        async action() {
+          const { delivered, status, error } = await post(`${path}/test`, {});
+          if (!delivered) throw new Error(error ?? `The receiver responded with status ${status}.`);
+          toast(`The receiver responded with status ${status}.`);
+        },
+      },
+      h('p', {}, `${destination(pipeline)} gets one signed item of the type webhook.test.`),
+    );
+  const cancel = () =>
+    ask(
+      {
+        title: 'Stop the replay?',
+        confirm: 'Stop replay',
+        action: () => api(`${path}/replay`, { method: 'DELETE' }),
+      },
+      h('p', {}, 'New items are still delivered.'),
+    );
   return [button('Send test', test), pipeline.replay && button('Cancel replay', cancel)];
 }
 
 /** @param {string} path @param {Json} item */
 function blockedItem(path, { lane, position, uuid, error, attempts }) {
-  const skip = () => ask({ title: 'Skip this item?', confirm: 'Skip', action: () => post(`${path}/skip`, { position }) },
-    h('p', {}, 'It becomes a dead letter, which you can retry later. If the receiver is down, wait instead.'));
-  return card({ title: `Blocked: ${LANES[lane]}`, actions: position && button('Skip item', skip) }, div('padded', facts({
-    Position: position && code(position), UUID: uuid && code(uuid), Error: error, Attempts: number(attempts),
-  })));
+  const skip = () =>
+    ask(
+      {
+        title: 'Skip this item?',
+        confirm: 'Skip',
+        action: () => post(`${path}/skip`, { position }),
+      },
+      h(
+        'p',
+        {},
+        'It becomes a dead letter, which you can retry later. If the receiver is down, wait instead.',
+      ),
+    );
+  return card(
+    { title: `Blocked: ${LANES[lane]}`, actions: position && button('Skip item', skip) },
+    div(
+      'padded',
+      facts({
+        Position: position && code(position),
+        UUID: uuid && code(uuid),
+        Error: error,
+        Attempts: number(attempts),
+      }),
+    ),
+  );
 }
 
 /** @param {AbortSignal} signal @param {string} path */
 function deadLetters(signal, path) {
-  const discard = () => ask({ title: 'Discard all dead letters?', confirm: 'Discard', destructive: true,
-    action: () => api(path, { method: 'DELETE' }) }, h('p', {}, 'They leave this list without being delivered.'));
-  const actions = div('row', postButton('Retry all', `${path}/retry`, 'Queued for delivery.'),
-    button('Discard all', discard, 'danger'));
-  return card({ title: 'Dead letters', actions }, pagedTable(signal, {
-    async load(after, current) {
-      const page = await api(path, { query: { limit: PAGE_ROWS, after }, signal: current });
-      actions.hidden = page.dead_letters.length === 0;
-      return { rows: page.dead_letters, next: page.next_after };
-    },
-    columns: [
-      ['Item', (row) => code(row.item_id)],
-      ['Response', (row) => (row.retrying ? badge('Retry queued') : badge(row.status ? `HTTP ${row.status}` : 'None', 'bad'))],
-      ['Refused', (row) => time(row.failed_at), 'number'],
-    ],
-    whenEmpty: () => empty('No dead letters', 'Items that the receiver refuses are kept here.'),
-  }));
+  const discard = () =>
+    ask(
+      {
+        title: 'Discard all dead letters?',
+        confirm: 'Discard',
+        destructive: true,
+        action: () => api(path, { method: 'DELETE' }),
+      },
+      h('p', {}, 'They leave this list without being delivered.'),
+    );
+  const actions = div(
+    'row',
+    postButton('Retry all', `${path}/retry`, 'Queued for delivery.'),
+    button('Discard all', discard, 'danger'),
+  );
+  return card(
+    { title: 'Dead letters', actions },
+    pagedTable(signal, {
+      async load(after, current) {
+        const page = await api(path, { query: { limit: PAGE_ROWS, after }, signal: current });
+        actions.hidden = page.dead_letters.length === 0;
+        return { rows: page.dead_letters, next: page.next_after };
+      },
+      columns: [
+        ['Item', (row) => code(row.item_id)],
+        [
+          'Response',
+          (row) =>
+            row.retrying
+              ? badge('Retry queued')
+              : badge(row.status ? `HTTP ${row.status}` : 'None', 'bad'),
+        ],
+        ['Refused', (row) => time(row.failed_at), 'number'],
+      ],
+      whenEmpty: () => empty('No dead letters', 'Items that the receiver refuses are kept here.'),
+    }),
+  );
 }
 
 /** @param {string} project @param {string} path @param {Json} pipeline */
@@ -105,58 +167,106 @@ function deletePipeline(project, path, pipeline) {
     await api(path, { method: 'DELETE' });
     location.hash = `#/projects/${project}/pipelines`;
   }
-  ask({ title: `Delete “${title(pipeline)}”?`, confirm: 'Delete pipeline', destructive: true, action },
-    h('p', {}, 'What it has not sent yet is never sent. This cannot be undone.'));
+  ask(
+    {
+      title: `Delete “${title(pipeline)}”?`,
+      confirm: 'Delete pipeline',
+      destructive: true,
+      action,
+    },
+    h('p', {}, 'What it has not sent yet is never sent. This cannot be undone.'),
+  );
 }
 
 /** @param {AbortSignal} signal @param {string} project @param {string} path */
 function details(signal, project, path) {
   const letters = div('');
-  return [live(signal, async (current) => {
-    const pipeline = await api(path, { signal: current });
-    if ('dead_letters' in pipeline && !letters.firstChild) letters.append(deadLetters(signal, `${path}/dead-letters`));
-    const actions = [...webhookControls(path, pipeline), ...controls(path, pipeline),
-      button('Delete', () => deletePipeline(project, path, pipeline), 'danger')];
-    const blocked = (pipeline.blocked ?? []).map((/** @type {Json} */ item) => blockedItem(path, item));
-    return div('stack', card({ title: title(pipeline), actions }, div('padded', facts({
-      ID: code(pipeline.id),
-      Destination: pipeline.name && destination(pipeline),
-      Filter: pipeline.names?.join(', ') || null,
-      Headers: pipeline.header_names?.join(', ') || null,
-      Replay: pipeline.replay && `At ${pipeline.replay.after ?? 'the start'}, through ${pipeline.replay.through}`,
-      State: stateBadge(pipeline),
-      'Paused because': pauseReason(pipeline),
-      Error: pipeline.error,
-      'Waiting for': pipeline.waiting_for,
-      Lag: lag(pipeline),
-      'Last delivery': time(pipeline.last_success_at),
-      'Next attempt': pipeline.next_attempt_at && time(pipeline.next_attempt_at),
-    }))), ...blocked);
-  }), letters];
+  return [
+    live(signal, async (current) => {
+      const pipeline = await api(path, { signal: current });
+      if ('dead_letters' in pipeline && !letters.firstChild)
+        letters.append(deadLetters(signal, `${path}/dead-letters`));
+      const actions = [
+        ...webhookControls(path, pipeline),
+        ...controls(path, pipeline),
+        button('Delete', () => deletePipeline(project, path, pipeline), 'danger'),
+      ];
+      const blocked = (pipeline.blocked ?? []).map((/** @type {Json} */ item) =>
+        blockedItem(path, item),
+      );
+      return div(
+        'stack',
+        card(
+          { title: title(pipeline), actions },
+          div(
+            'padded',
+            facts({
+              ID: code(pipeline.id),
+              Destination: pipeline.name && destination(pipeline),
+              Filter: pipeline.names?.join(', ') || null,
+              Headers: pipeline.header_names?.join(', ') || null,
+              Replay:
+                pipeline.replay &&
+                `At ${pipeline.replay.after ?? 'the start'}, through ${pipeline.replay.through}`,
+              State: stateBadge(pipeline),
+              'Paused because': pauseReason(pipeline),
+              Error: pipeline.error,
+              'Waiting for': pipeline.waiting_for,
+              Lag: lag(pipeline),
+              'Last delivery': time(pipeline.last_success_at),
+              'Next attempt': pipeline.next_attempt_at && time(pipeline.next_attempt_at),
+            }),
+          ),
+        ),
+        ...blocked,
+      );
+    }),
+    letters,
+  ];
 }
 
 /** @type {import('./projects.js').Tab} */
 export function pipelinesTab(signal, { id }, [chosen]) {
   const path = `${projectPath(id)}/pipelines`;
   if (chosen) return details(signal, id, `${path}/${encodeURIComponent(chosen)}`);
-  const actions = [button('New export', () => createExport(path)), button('New webhook', () => createWebhook(path), 'primary')];
-  return card({ title: 'Pipelines', actions }, pagedTable(signal, {
-    async load(after, current) {
-      const page = await api(path, { query: { limit: PAGE_ROWS, after }, signal: current });
-      return { rows: page.pipelines, next: page.next_after };
-    },
-    columns: [
-      ['Pipeline', (row) => [
-        link(title(row), `projects/${id}/pipelines/${row.id}`),
-        div('muted', [capitalize(row.kind), row.name && destination(row), row.source, row.names?.join(', ')]
-          .filter(Boolean).join(' · ')),
-        h('p', { class: 'detail' }, row.error),
-      ], 'wide'],
-      ['State', stateBadge],
-      ['Lag', lag, 'number'],
-      ['Dead letters', (row) => number(row.dead_letters), 'number'],
-      ['Actions', (row) => controls(`${path}/${row.id}`, row), 'actions'],
-    ],
-    whenEmpty: () => empty('No pipelines', 'Send this project’s data to a webhook, or export it to S3.'),
-  }));
+  const actions = [
+    button('New export', () => createExport(path)),
+    button('New webhook', () => createWebhook(path), 'primary'),
+  ];
+  return card(
+    { title: 'Pipelines', actions },
+    pagedTable(signal, {
+      async load(after, current) {
+        const page = await api(path, { query: { limit: PAGE_ROWS, after }, signal: current });
+        return { rows: page.pipelines, next: page.next_after };
+      },
+      columns: [
+        [
+          'Pipeline',
+          (row) => [
+            link(title(row), `projects/${id}/pipelines/${row.id}`),
+            div(
+              'muted',
+              [
+                capitalize(row.kind),
+                row.name && destination(row),
+                row.source,
+                row.names?.join(', '),
+              ]
+                .filter(Boolean)
+                .join(' · '),
+            ),
+            h('p', { class: 'detail' }, row.error),
+          ],
+          'wide',
+        ],
+        ['State', stateBadge],
+        ['Lag', lag, 'number'],
+        ['Dead letters', (row) => number(row.dead_letters), 'number'],
+        ['Actions', (row) => controls(`${path}/${row.id}`, row), 'actions'],
+      ],
+      whenEmpty: () =>
+        empty('No pipelines', 'Send this project’s data to a webhook, or export it to S3.'),
+    }),
+  );
 }

@@ -20,9 +20,16 @@ const PAGES = new Map([
   ['mutation_rejected', ['View projects', 'projects']],
 ]);
 
-const resume = () => ask({ title: 'Resume deliveries?', confirm: 'Resume', action: () => post('/api/v1/sinks/resume') },
-  h('p', {}, 'Waiting events and files go to their destinations. If this server is a restored copy, ' +
-    'first check that the original is no longer running.'));
+const resume = () =>
+  ask(
+    { title: 'Resume deliveries?', confirm: 'Resume', action: () => post('/api/v1/sinks/resume') },
+    h(
+      'p',
+      {},
+      'Waiting events and files go to their destinations. If this server is a restored copy, ' +
+        'first check that the original is no longer running.',
+    ),
+  );
 
 /** @param {Json} problem */
 function actionFor({ code, subject }) {
@@ -33,7 +40,8 @@ function actionFor({ code, subject }) {
 
 /** @param {Json} problem */
 export const concernsFiles = ({ code, subject }) =>
-  /^(files?_|uploads_|deliveries_paused)/.test(code) || (code.startsWith('child_') && subject.includes('deliver'));
+  /^(files?_|uploads_|deliveries_paused)/.test(code) ||
+  (code.startsWith('child_') && subject.includes('deliver'));
 
 /** @param {Json} problem @param {string} project */
 export const concernsProject = ({ code, subject }, project) =>
@@ -41,10 +49,21 @@ export const concernsProject = ({ code, subject }, project) =>
 
 /** @param {Json[]} problems */
 export const problemList = (problems) =>
-  h('ul', { class: 'card problems', 'aria-label': 'Needs attention' }, problems.map((problem) => {
-    const { code, title, subject, detail, remedy, critical } = problem;
-    return h('li', { class: critical ? 'bad' : 'warn', 'data-key': `${code} ${subject}` },
-      div('', h('strong', {}, subject ? `${title}: ${subject}` : title), detail && h('p', { class: 'detail' }, detail),
-        h('p', { class: 'muted' }, prose(remedy))),
-      actionFor(problem));
-  }));
+  h(
+    'ul',
+    { class: 'card problems', 'aria-label': 'Needs attention' },
+    problems.map((problem) => {
+      const { code, title, subject, detail, remedy, critical } = problem;
+      return h(
+        'li',
+        { class: critical ? 'bad' : 'warn', 'data-key': `${code} ${subject}` },
+        div(
+          '',
+          h('strong', {}, subject ? `${title}: ${subject}` : title),
+          detail && h('p', { class: 'detail' }, detail),
+          h('p', { class: 'muted' }, prose(remedy)),
+        ),
+        actionFor(problem),
+      );
+    }),
+  );

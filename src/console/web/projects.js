@@ -1,7 +1,19 @@
 // The list of projects, and the frame around one project's tabs.
 import { forgetResults, lastResult } from './analysis.js';
 import { api, caller, can, listProjects, post, projectPath } from './api.js';
-import { badge, button, checkbox, empty, failure, field, link, loading, pageHeader, stats, time } from './components.js';
+import {
+  badge,
+  button,
+  checkbox,
+  empty,
+  failure,
+  field,
+  link,
+  loading,
+  pageHeader,
+  stats,
+  time,
+} from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { eventsTab } from './events.js';
@@ -50,14 +62,26 @@ const TABS = [
 function createProject() {
   /** @param {FormData} data */
   async function action(data) {
-    const { id } = await post('/api/v1/projects',
-      { id: data.get('id'), name: data.get('name') || undefined, cookieless: data.has('cookieless') });
+    const { id } = await post('/api/v1/projects', {
+      id: data.get('id'),
+      name: data.get('name') || undefined,
+      cookieless: data.has('cookieless'),
+    });
     location.hash = `#/projects/${id}/setup`;
   }
-  ask({ title: 'New project', confirm: 'Create project', action },
-    field('ID', h('input', { name: 'id', required: true, placeholder: 'shop', autocapitalize: 'off' })),
+  ask(
+    { title: 'New project', confirm: 'Create project', action },
+    field(
+      'ID',
+      h('input', { name: 'id', required: true, placeholder: 'shop', autocapitalize: 'off' }),
+    ),
     field('Display name (optional)', h('input', { name: 'name' })),
-    checkbox('Cookieless mode: identify PostHog visitors by a daily hash of their address and user agent', 'cookieless', false));
+    checkbox(
+      'Cookieless mode: identify PostHog visitors by a daily hash of their address and user agent',
+      'cookieless',
+      false,
+    ),
+  );
 }
 
 /** @param {Json} delivery */
@@ -72,15 +96,30 @@ function deliveryBadge(delivery) {
 function projectList(signal) {
   const list = pagedTable(signal, {
     async load(start, current) {
-      const [projects, activity, status] = await Promise.all([listProjects(current),
-        api('/api/v1/activity', { signal: current }), api('/api/v1/status', { signal: current })]);
-      const deliveries = new Map(activity.projects.map((/** @type {Json} */ each) => [each.project, each.delivery]));
-      return pageOf(projects.map((project) => ({ ...deliveries.get(project.id), ...project,
-        problems: status.problems.filter((/** @type {Json} */ each) => concernsProject(each, project.id)).length,
-      })), start);
+      const [projects, activity, status] = await Promise.all([
+        listProjects(current),
+        api('/api/v1/activity', { signal: current }),
+        api('/api/v1/status', { signal: current }),
+      ]);
+      const deliveries = new Map(
+        activity.projects.map((/** @type {Json} */ each) => [each.project, each.delivery]),
+      );
+      return pageOf(
+        projects.map((project) => ({
+          ...deliveries.get(project.id),
+          ...project,
+          problems: status.problems.filter((/** @type {Json} */ each) =>
+            concernsProject(each, project.id),
+          ).length,
+        })),
+        start,
+      );
     },
     columns: [
-      ['Project', ({ id, name }) => [link(id, `projects/${id}`), name !== id && div('muted', name)]],
+      [
+        'Project',
+        ({ id, name }) => [link(id, `projects/${id}`), name !== id && div('muted', name)],
+      ],
       ['Status', deliveryBadge],
       ['Backlog', (row) => number(row.pending), 'number'],
       ['Rejected', (row) => number(row.rejected), 'number'],
@@ -89,24 +128,34 @@ function projectList(signal) {
     whenEmpty: () => empty('No projects yet', 'Create one to get a token for your SDKs.'),
   });
   return [
-    pageHeader('Projects', 'Each has its own events, keys and files.', button('New project', createProject, 'primary')),
+    pageHeader(
+      'Projects',
+      'Each has its own events, keys and files.',
+      button('New project', createProject, 'primary'),
+    ),
     div('card', list),
   ];
 }
 
 /** @param {AbortSignal} signal @param {string} id */
-const deliverySummary = (signal, id) => live(signal, async (current) => {
-  const { delivery, problems } = await api(`${projectPath(id)}/status`, { signal: current });
-  const oldest = delivery.oldest_pending_received_at;
-  return [
-    stats(
-      ['Last delivery', time(delivery.last_success), 'To ClickHouse'],
-      ['Backlog', number(delivery.pending), oldest ? `Oldest arrived ${relative(oldest)}` : 'Nothing is waiting'],
-      ['Rejected', number(delivery.rejected), 'Invalid on arrival, all time'],
-      ['Quarantined', number(delivery.quarantined), 'Refused by ClickHouse']),
-    problemList(problems),
-  ];
-});
+const deliverySummary = (signal, id) =>
+  live(signal, async (current) => {
+    const { delivery, problems } = await api(`${projectPath(id)}/status`, { signal: current });
+    const oldest = delivery.oldest_pending_received_at;
+    return [
+      stats(
+        ['Last delivery', time(delivery.last_success), 'To ClickHouse'],
+        [
+          'Backlog',
+          number(delivery.pending),
+          oldest ? `Oldest arrived ${relative(oldest)}` : 'Nothing is waiting',
+        ],
+        ['Rejected', number(delivery.rejected), 'Invalid on arrival, all time'],
+        ['Quarantined', number(delivery.quarantined), 'Refused by ClickHouse'],
+      ),
+      problemList(problems),
+    ];
+  });
 
 /** Whether the project takes files and has never had an event. @param {AbortSignal} signal @param {Json} project */
 async function hasOnlyFiles(signal, { id, artifacts }) {
@@ -123,12 +172,18 @@ const choices = new Map();
  * @param {AbortSignal} signal @param {string} route @param {TabEntry[]} tabs @param {TabEntry} current
  */
 function tabLinks(signal, route, tabs, current) {
-  const links = tabs.map((tab) => h('a', { 'aria-current': tab === current && 'page' }, capitalize(tab.name)));
+  const links = tabs.map((tab) =>
+    h('a', { 'aria-current': tab === current && 'page' }, capitalize(tab.name)),
+  );
   function update() {
-    if (REPORT_TABS.includes(current)) choices.set(route, routeParams()).set(`${route}/${current.name}`, routeParams());
+    if (REPORT_TABS.includes(current))
+      choices.set(route, routeParams()).set(`${route}/${current.name}`, routeParams());
     for (const [at, tab] of tabs.entries()) {
       const path = `${route}/${tab.name}`;
-      links[at].href = withParams(`#/${path}`, REPORT_TABS.includes(tab) ? withPeriodOf(choices.get(route), choices.get(path)) : {});
+      links[at].href = withParams(
+        `#/${path}`,
+        REPORT_TABS.includes(tab) ? withPeriodOf(choices.get(route), choices.get(path)) : {},
+      );
     }
   }
   if (!signal.aborted) update();
@@ -149,10 +204,15 @@ export function forgetChoices() {
 export function tabbed(signal, project, route, tabs, wanted, path = []) {
   if (!signal.aborted) setDefaultZone(project.timezone);
   const tab = tabs.find(({ name }) => name === wanted) ?? tabs[0];
-  const body = div('stack', tab.operation ? div('stack result', lastResult(project.id, tab.operation, true)) : loading());
+  const body = div(
+    'stack',
+    tab.operation ? div('stack result', lastResult(project.id, tab.operation, true)) : loading(),
+  );
   /** @returns {Promise<void>} */
-  const show = () => Promise.resolve(tab.view(signal, project, path))
-    .catch((error) => failure(error, show)).then((content) => replace(body, content));
+  const show = () =>
+    Promise.resolve(tab.view(signal, project, path))
+      .catch((error) => failure(error, show))
+      .then((content) => replace(body, content));
   show();
   return [
     h('nav', { class: 'tabs', 'aria-label': 'Project' }, tabLinks(signal, route, tabs, tab)),
@@ -168,11 +228,14 @@ export async function projectsView(signal, [named, tabName, ...path]) {
   const project = (await listProjects(signal)).find((each) => each.id === id);
   if (!project) throw new Error('This project does not exist, or your key does not open it.');
   const tabs = TABS.filter(({ scopes }) => !scopes || can(...scopes));
-  const wanted = tabName || (await hasOnlyFiles(signal, project) && 'files');
+  const wanted = tabName || ((await hasOnlyFiles(signal, project)) && 'files');
   return [
-    pageHeader(project.name || id, [can('instance:admin') ? link('Projects', 'projects') : 'Projects', ` / ${id}`],
+    pageHeader(
+      project.name || id,
+      [can('instance:admin') ? link('Projects', 'projects') : 'Projects', ` / ${id}`],
       can('project:manage') && button('Share', () => createLink(id)),
-      can('query:read') && link('Query events', `query/${id}`, 'button')),
+      can('query:read') && link('Query events', `query/${id}`, 'button'),
+    ),
     ...tabbed(signal, project, `projects/${id}`, tabs, wanted, path),
   ];
 }

@@ -21,14 +21,24 @@ const isTime = ({ type }) => /^Date[^']*('UTC'\))?$/.test(type);
 
 /** For a time, a label and a number: a line for each of the largest labels. @param {Json[]} columns @param {Json[]} rows */
 function linesByLabel([key, label, measure], rows) {
-  const times = [...new Set(rows.map((row) => parseTime(asText(row[key.name]))))].sort((a, b) => a - b);
+  const times = [...new Set(rows.map((row) => parseTime(asText(row[key.name]))))].sort(
+    (a, b) => a - b,
+  );
   const series = groupBy(rows, (row) => asText(row[label.name])).map(([name, points]) => {
-    const byTime = new Map(points.map((row) => [parseTime(asText(row[key.name])), Number(asText(row[measure.name]))]));
+    const byTime = new Map(
+      points.map((row) => [parseTime(asText(row[key.name])), Number(asText(row[measure.name]))]),
+    );
     const total = [...byTime.values()].reduce((sum, value) => sum + (value || 0), 0);
-    return { name, total, unique: byTime.size === points.length, values: times.map((time) => byTime.get(time) ?? NaN) };
+    return {
+      name,
+      total,
+      unique: byTime.size === points.length,
+      values: times.map((time) => byTime.get(time) ?? NaN),
+    };
   });
   return times.length > 1 && series.every(({ unique }) => unique)
-    ? lineChart({ times, series: series.sort((a, b) => b.total - a.total).slice(0, SERIES_MAX) }) : null;
+    ? lineChart({ times, series: series.sort((a, b) => b.total - a.total).slice(0, SERIES_MAX) })
+    : null;
 }
 
 /** Needs one column of distinct labels or times, followed by numbers. @param {Json[]} columns @param {Json[]} rows */
@@ -42,7 +52,9 @@ function chart([key, ...measures], rows) {
   if (new Set(rows.map(label)).size < rows.length) return null;
   /** @param {Json[]} points */
   const series = (points) =>
-    measures.slice(0, 4).map(({ name }) => ({ name, values: points.map((row) => Number(asText(row[name]))) }));
+    measures
+      .slice(0, 4)
+      .map(({ name }) => ({ name, values: points.map((row) => Number(asText(row[name]))) }));
   if (isTime(key) && rows.length > 1) {
     const sorted = rows.toSorted((a, b) => parseTime(label(a)) - parseTime(label(b)));
     return lineChart({ times: sorted.map((row) => parseTime(label(row))), series: series(sorted) });
@@ -54,14 +66,18 @@ function chart([key, ...measures], rows) {
 function cell(name, value) {
   if (value === null) return div('muted', 'NULL');
   const text = asText(value);
-  return text.length <= CELL_LENGTH ? text
+  return text.length <= CELL_LENGTH
+    ? text
     : button(`${text.slice(0, CELL_LENGTH)}…`, () => showDetails(name, codeBlock(text)), 'link');
 }
 
 /** @param {string} project @param {string} sql @param {Json} result @param {number} elapsedMs */
 export function resultCard(project, sql, { meta, data, delivery }, elapsedMs) {
-  const columns = meta.map((/** @type {Json} */ column) =>
-    [column.name, (/** @type {Json} */ row) => cell(column.name, row[column.name]), isNumeric(column) ? 'number' : '']);
+  const columns = meta.map((/** @type {Json} */ column) => [
+    column.name,
+    (/** @type {Json} */ row) => cell(column.name, row[column.name]),
+    isNumeric(column) ? 'number' : '',
+  ]);
   const body = div('');
   /** @param {number} page */
   function show(page) {
@@ -70,11 +86,20 @@ export function resultCard(project, sql, { meta, data, delivery }, elapsedMs) {
   }
   async function save() {
     const options = { method: 'POST', body: { sql, format: 'spreadsheet' } };
-    download(`${project}.csv`, await (await request(`${projectPath(project)}/query`, options)).blob());
+    download(
+      `${project}.csv`,
+      await (await request(`${projectPath(project)}/query`, options)).blob(),
+    );
   }
   show(0);
-  const missing = delivery.pending ? ` · ${count(delivery.pending, 'event')} not delivered yet` : '';
+  const missing = delivery.pending
+    ? ` · ${count(delivery.pending, 'event')} not delivered yet`
+    : '';
   const note = `${count(data.length, 'row')} in ${number(Math.round(elapsedMs))} ms${missing}`;
-  return card({ title: 'Result', note, actions: button('Download CSV', save) },
-    data.length ? [chart(meta, data), body] : empty('No rows', 'The query ran, and nothing matched.'));
+  return card(
+    { title: 'Result', note, actions: button('Download CSV', save) },
+    data.length
+      ? [chart(meta, data), body]
+      : empty('No rows', 'The query ran, and nothing matched.'),
+  );
 }

@@ -7,7 +7,9 @@ export const routeParams = () => new URLSearchParams(location.hash.slice(routePa
 /** Leaves out empty values. @param {string} path @param {Record<string, string | undefined> | URLSearchParams} params */
 export function withParams(path, params) {
   const pairs = params instanceof URLSearchParams ? [...params] : Object.entries(params);
-  const query = new URLSearchParams(pairs.flatMap(([name, value]) => (value ? [[name, value]] : []))).toString();
+  const query = new URLSearchParams(
+    pairs.flatMap(([name, value]) => (value ? [[name, value]] : [])),
+  ).toString();
   return query ? `${path}?${query}` : path;
 }
 

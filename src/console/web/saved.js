@@ -21,14 +21,21 @@ export const loadSaved = async (project, name, signal) =>
 export function saveQuery(project, sql, name, saved) {
   /** @param {FormData} data */
   async function action(data) {
-    const query = await post(savedPath(project), { name: String(data.get('name')).trim(), sql, replace: data.has('replace') });
+    const query = await post(savedPath(project), {
+      name: String(data.get('name')).trim(),
+      sql,
+      replace: data.has('replace'),
+    });
     setParams({ saved: query.name, sql: '' });
     saved(query.name);
     toast('Query saved. This page’s address links to it.');
   }
-  ask({ title: 'Save query', confirm: 'Save query', action },
-    textField('Name', 'name', { required: true, value: name }), checkbox('Replace a query that has this name', 'replace'),
-    h('p', { class: 'muted' }, 'Everyone who can query this project can open it.'));
+  ask(
+    { title: 'Save query', confirm: 'Save query', action },
+    textField('Name', 'name', { required: true, value: name }),
+    checkbox('Replace a query that has this name', 'replace'),
+    h('p', { class: 'muted' }, 'Everyone who can query this project can open it.'),
+  );
 }
 
 /** @param {string} project */
@@ -48,15 +55,35 @@ export function reopen({ name, kind, measure, request: stored }) {
   const request = { timezone: serverZone, ...defaults, ...stored };
   /** @type {Json[]} */
   const steps = request.step_filters ?? [];
-  const filters = [filtersFrom('filter', request.filters ?? {}), filtersFrom('person', request.person_filters ?? {}),
-    ...steps.map((each, at) => filtersFrom(`step${at + 1}`, each))].flat();
+  const filters = [
+    filtersFrom('filter', request.filters ?? {}),
+    filtersFrom('person', request.person_filters ?? {}),
+    ...steps.map((each, at) => filtersFrom(`step${at + 1}`, each)),
+  ].flat();
   const { timezone, interval, event, breakdown, cohort, limit } = request;
-  const all = Object.assign({ saved: name, ...periodParams(request), timezone, interval, event, breakdown, cohort, limit,
-    profile: request.person_breakdown, of: request.sum, step: request.steps, window: request.window_seconds,
-    return: request.return_event, exact: request.exact ? '1' : null,
-    [kind === 'traffic' ? 'metric' : 'count']: measure ?? (request.sum && 'sum'),
-  }, ...filters.map((filter) => filterChange(filter)));
-  const pairs = Object.entries(all).flatMap(([key, values]) => [values ?? []].flat().map((value) => [key, String(value)]));
+  const all = Object.assign(
+    {
+      saved: name,
+      ...periodParams(request),
+      timezone,
+      interval,
+      event,
+      breakdown,
+      cohort,
+      limit,
+      profile: request.person_breakdown,
+      of: request.sum,
+      step: request.steps,
+      window: request.window_seconds,
+      return: request.return_event,
+      exact: request.exact ? '1' : null,
+      [kind === 'traffic' ? 'metric' : 'count']: measure ?? (request.sum && 'sum'),
+    },
+    ...filters.map((filter) => filterChange(filter)),
+  );
+  const pairs = Object.entries(all).flatMap(([key, values]) =>
+    [values ?? []].flat().map((value) => [key, String(value)]),
+  );
   return { tab, request, params: new URLSearchParams(pairs) };
 }
 
@@ -64,35 +91,69 @@ export function reopen({ name, kind, measure, request: stored }) {
 export async function saveReport(project, kind, requestOf) {
   /** @param {URLSearchParams} source @returns {Json} */
   function fieldsOf(source) {
-    const [fields, chosen] = [requestOf(source), source.get('metric') ?? source.get('count') ?? undefined];
+    const [fields, chosen] = [
+      requestOf(source),
+      source.get('metric') ?? source.get('count') ?? undefined,
+    ];
     if (['all', 'since'].includes(source.get('range') ?? '')) delete fields.to;
-    return { ...fields, measure: ['sum', 'mean'].includes(chosen ?? '') && !fields.sum ? undefined : chosen };
+    return {
+      ...fields,
+      measure: ['sum', 'mean'].includes(chosen ?? '') && !fields.sum ? undefined : chosen,
+    };
   }
   const params = routeParams();
   const { reports } = params.has('saved') ? await api(reportsPath(project)) : { reports: [] };
-  const saved = reports.find((/** @type {Json} */ each) => each.name === params.get('saved') && each.kind === kind && each.request);
+  const saved = reports.find(
+    (/** @type {Json} */ each) =>
+      each.name === params.get('saved') && each.kind === kind && each.request,
+  );
   // A reopened report keeps the stored value of each field that was not changed on the page.
   const [before, now] = [saved ? fieldsOf(reopen(saved).params) : {}, fieldsOf(params)];
-  const changed = Object.keys({ ...before, ...now }).filter((key) => JSON.stringify(before[key]) !== JSON.stringify(now[key]));
+  const changed = Object.keys({ ...before, ...now }).filter(
+    (key) => JSON.stringify(before[key]) !== JSON.stringify(now[key]),
+  );
   const period = ['range', 'days', 'from', 'to'];
   if (period.some((key) => changed.includes(key))) changed.push(...period, 'interval');
-  const { measure, ...request } =
-    { ...saved?.request, measure: saved?.measure ?? undefined, ...Object.fromEntries(changed.map((key) => [key, now[key]])) };
+  const { measure, ...request } = {
+    ...saved?.request,
+    measure: saved?.measure ?? undefined,
+    ...Object.fromEntries(changed.map((key) => [key, now[key]])),
+  };
   // Shorter intervals of a growing period would pass the server's limit on their number.
   const grows = request.from && !request.to && request.interval && changed.includes('interval');
-  if (grows && request.interval !== 'month') request.interval = kind === 'retention' ? 'month' : 'week';
+  if (grows && request.interval !== 'month')
+    request.interval = kind === 'retention' ? 'month' : 'week';
   /** @param {FormData} data */
   async function action(data) {
     const name = String(data.get('name')).trim();
-    await post(reportsPath(project), { name, kind, request, measure, replace: data.has('replace') });
+    await post(reportsPath(project), {
+      name,
+      kind,
+      request,
+      measure,
+      replace: data.has('replace'),
+    });
     toast('Report saved. It is on the Saved tab.');
   }
-  ask({ title: 'Save report', confirm: 'Save report', action },
-    textField('Name', 'name', { required: true, value: params.get('saved') }), checkbox('Replace a report that has this name', 'replace'),
-    h('p', {}, `${periodLabel(request)}: `, request.to
-      ? 'these dates stay fixed. For a period that moves, choose one such as “Last 30 days”.' : 'the period moves with the current day.',
-    grows && ` It keeps growing, so it is saved by ${request.interval}.`),
-    h('p', { class: 'muted' }, 'Everyone who can query this project can open it. Shared links do not show it.'));
+  ask(
+    { title: 'Save report', confirm: 'Save report', action },
+    textField('Name', 'name', { required: true, value: params.get('saved') }),
+    checkbox('Replace a report that has this name', 'replace'),
+    h(
+      'p',
+      {},
+      `${periodLabel(request)}: `,
+      request.to
+        ? 'these dates stay fixed. For a period that moves, choose one such as “Last 30 days”.'
+        : 'the period moves with the current day.',
+      grows && ` It keeps growing, so it is saved by ${request.interval}.`,
+    ),
+    h(
+      'p',
+      { class: 'muted' },
+      'Everyone who can query this project can open it. Shared links do not show it.',
+    ),
+  );
 }
 
 /** @param {string} project @param {string} name */
@@ -101,16 +162,34 @@ function deleteQuery(project, name) {
     await api(savedPath(project), { method: 'DELETE', query: { name } });
     if (routeParams().get('saved') === name) setParams({ saved: '' });
   }
-  ask({ title: `Delete “${name}”?`, confirm: 'Delete query', destructive: true, action },
-    h('p', {}, 'Links to it stop working, for everyone.'));
+  ask(
+    { title: `Delete “${name}”?`, confirm: 'Delete query', destructive: true, action },
+    h('p', {}, 'Links to it stop working, for everyone.'),
+  );
 }
 
 /** @param {AbortSignal} signal @param {string} project */
-export const savedCard = (signal, project) => card({ title: 'Saved queries' }, live(signal, async (current) => {
-  const { queries } = await api(savedPath(project), { signal: current });
-  return div('tree', queries.length === 0 ? h('p', { class: 'muted' }, 'None yet.')
-    : queries.map((/** @type {{ name: string }} */ { name }) => h('div', { class: 'entry', 'data-key': name },
-      link(name, withParams(`query/${project}`, { saved: name })),
-      can('project:manage') &&
-        Object.assign(button('×', () => deleteQuery(project, name), 'switch'), { ariaLabel: `Delete ${name}` }))));
-}));
+export const savedCard = (signal, project) =>
+  card(
+    { title: 'Saved queries' },
+    live(signal, async (current) => {
+      const { queries } = await api(savedPath(project), { signal: current });
+      return div(
+        'tree',
+        queries.length === 0
+          ? h('p', { class: 'muted' }, 'None yet.')
+          : queries.map((/** @type {{ name: string }} */ { name }) =>
+              h(
+                'div',
+                { class: 'entry', 'data-key': name },
+                link(name, withParams(`query/${project}`, { saved: name })),
+                can('project:manage') &&
+                  Object.assign(
+                    button('×', () => deleteQuery(project, name), 'switch'),
+                    { ariaLabel: `Delete ${name}` },
+                  ),
+              ),
+            ),
+      );
+    }),
+  );

@@ -30,8 +30,14 @@ function reportCard(signal, { id }, saved) {
       show(result);
       /** @type {HTMLElement | null} */ (output.querySelector('[aria-pressed="true"]'))?.focus();
     }
-    replace(output, kind === 'traffic' ? overTime(result, params, chooseMetric) : savedChart(signal, id, kind, result, params, request),
-      sampleNote(result), footnote(result));
+    replace(
+      output,
+      kind === 'traffic'
+        ? overTime(result, params, chooseMetric)
+        : savedChart(signal, id, kind, result, params, request),
+      sampleNote(result),
+      footnote(result),
+    );
     rememberResult(id, `saved/${name}`, output);
   }
   async function load() {
@@ -46,14 +52,29 @@ function reportCard(signal, { id }, saved) {
     await api(reportsPath(id), { method: 'DELETE', query: { name } });
     element.remove();
   }
-  const remove = () => ask({ title: `Delete “${name}”?`, confirm: 'Delete report', destructive: true, action },
-    h('p', {}, 'The report is deleted for everyone. Its events stay.'));
-  const note = [capitalize(kind), periodLabel(request), ...filtersIn(params, 'filter', 'person').map((filter) => describe(filter, LABELS))];
-  const element = h('article', { class: 'card', 'data-report': name },
-    h('header', {}, h('h2', {}, link(name, `projects/${id}/${tab}?${params}`)),
-      can('project:manage') && Object.assign(button('Delete', remove, 'switch'), { ariaLabel: `Delete ${name}` }),
-      div('muted', note.join(' · '))),
-    output);
+  const remove = () =>
+    ask(
+      { title: `Delete “${name}”?`, confirm: 'Delete report', destructive: true, action },
+      h('p', {}, 'The report is deleted for everyone. Its events stay.'),
+    );
+  const note = [
+    capitalize(kind),
+    periodLabel(request),
+    ...filtersIn(params, 'filter', 'person').map((filter) => describe(filter, LABELS)),
+  ];
+  const element = h(
+    'article',
+    { class: 'card', 'data-report': name },
+    h(
+      'header',
+      {},
+      h('h2', {}, link(name, `projects/${id}/${tab}?${params}`)),
+      can('project:manage') &&
+        Object.assign(button('Delete', remove, 'switch'), { ariaLabel: `Delete ${name}` }),
+      div('muted', note.join(' · ')),
+    ),
+    output,
+  );
   return { element, load };
 }
 
@@ -67,6 +88,17 @@ export async function savedTab(signal, project) {
     while (waiting.length && !signal.aborted) await waiting.shift()?.load();
   }
   for (let started = 0; started < LOADS_MAX; started++) loadWaiting();
-  return [div('saved-reports', cards.map(({ element }) => element)),
-    div('card', empty('No saved reports', 'Reports saved from Traffic, Trends, Funnels or Retention appear here.'))];
+  return [
+    div(
+      'saved-reports',
+      cards.map(({ element }) => element),
+    ),
+    div(
+      'card',
+      empty(
+        'No saved reports',
+        'Reports saved from Traffic, Trends, Funnels or Retention appear here.',
+      ),
+    ),
+  ];
 }

@@ -7,13 +7,17 @@ import { exclusionsCard } from './exclusions.js';
 import { pageGroupsCard } from './page_groups.js';
 
 const COOKIE_WARNING = '// This SDK has no cookieless mode: it stores a lasting ID in a cookie.\n';
-const COOKIELESS_NOTE = ' Cookieless mode is on, so the PostHog snippets store nothing in the browser.';
+const COOKIELESS_NOTE =
+  ' Cookieless mode is on, so the PostHog snippets store nothing in the browser.';
 
 /** Options of posthog-js, as JavaScript and as JSON. @typedef {[code: string, json: string]} Option */
 /** @type {Option} */
 const COOKIELESS = ["cookieless_mode: 'always'", '"cookieless_mode":"always"'];
 /** Not the default, because posthog-js then also counts a jump to an anchor as a view. @type {Option} */
-const HASH_ROUTES = ['capture_pageview: { path: true, hash: true }', '"capture_pageview":{"path":true,"hash":true}'];
+const HASH_ROUTES = [
+  'capture_pageview: { path: true, hash: true }',
+  '"capture_pageview":{"path":true,"hash":true}',
+];
 
 /** @param {string} token @param {string} host @param {Option[]} options @returns {Record<string, string>} */
 const snippets = (token, host, options) => ({
@@ -70,33 +74,68 @@ function cookielessCard(id, enabled) {
     await api(projectPath(id), { method: 'PATCH', body: { cookieless: !enabled } });
     dispatchEvent(new Event('hashchange')); // loads the project and its snippets again
   }
-  const change = () => ask({ title: `${confirm} cookieless mode?`, confirm, action }, h('p', {}, enabled
-    ? 'Until you replace the snippet on your site, all cookieless visitors count as one, and their user agents are stored.'
-    : 'This applies to new events. Your site must also use the cookieless snippet, which this tab will show.'));
-  return card({ title: `Cookieless mode is ${enabled ? 'on' : 'off'}`, actions: button(confirm, change) },
-    div('padded muted', 'This mode identifies PostHog visitors by a daily hash of their address and user agent, and stores neither.'));
+  const change = () =>
+    ask(
+      { title: `${confirm} cookieless mode?`, confirm, action },
+      h(
+        'p',
+        {},
+        enabled
+          ? 'Until you replace the snippet on your site, all cookieless visitors count as one, and their user agents are stored.'
+          : 'This applies to new events. Your site must also use the cookieless snippet, which this tab will show.',
+      ),
+    );
+  return card(
+    { title: `Cookieless mode is ${enabled ? 'on' : 'off'}`, actions: button(confirm, change) },
+    div(
+      'padded muted',
+      'This mode identifies PostHog visitors by a daily hash of their address and user agent, and stores neither.',
+    ),
+  );
 }
 
 /** @type {import('./projects.js').Tab} */
 export function setupTab(signal, { id, capture_token: token, cookieless }) {
-  const settings = can('project:manage') ? [cookielessCard(id, cookieless), exclusionsCard(signal, id), pageGroupsCard(signal, id)] : [];
-  if (!token) return [div('card', empty('No capture token', 'Create a capture token on the Keys tab.')), ...settings];
+  const settings = can('project:manage')
+    ? [cookielessCard(id, cookieless), exclusionsCard(signal, id), pageGroupsCard(signal, id)]
+    : [];
+  if (!token)
+    return [
+      div('card', empty('No capture token', 'Create a capture token on the Keys tab.')),
+      ...settings,
+    ];
   const options = cookieless ? [COOKIELESS] : [];
   const all = snippets(token, location.origin, options);
   const withHashRoutes = snippets(token, location.origin, [...options, HASH_ROUTES]);
   const names = Object.keys(all);
   const snippet = div('padded', codeBlock(all[names[0]]));
-  const sdk = select(names.map((name) => [name, name]), names[0], showSnippet);
-  const routes = select([['path', '/pricing'], ['hash', '/#/pricing']], 'path', showSnippet);
+  const sdk = select(
+    names.map((name) => [name, name]),
+    names[0],
+    showSnippet,
+  );
+  const routes = select(
+    [
+      ['path', '/pricing'],
+      ['hash', '/#/pricing'],
+    ],
+    'path',
+    showSnippet,
+  );
   function showSnippet() {
     replace(snippet, codeBlock((routes.value === 'hash' ? withHashRoutes : all)[sdk.value]));
   }
   const event = JSON.stringify({ api_key: token, event: 'hello', distinct_id: 'u1' });
   const note = `The token is public: it can only send events.${cookieless ? COOKIELESS_NOTE : ''}`;
   return [
-    card({ title: 'Connect an SDK', note, actions: [field('SDK', sdk), field('URL style', routes)] }, snippet),
-    card({ title: 'Send a test event', note: 'It appears on the Events tab within seconds.' },
-      div('padded', codeBlock(`curl ${location.origin}/capture \\\n  -d '${event}'`))),
+    card(
+      { title: 'Connect an SDK', note, actions: [field('SDK', sdk), field('URL style', routes)] },
+      snippet,
+    ),
+    card(
+      { title: 'Send a test event', note: 'It appears on the Events tab within seconds.' },
+      div('padded', codeBlock(`curl ${location.origin}/capture \\\n  -d '${event}'`)),
+    ),
     ...settings,
   ];
 }

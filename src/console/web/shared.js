@@ -5,19 +5,30 @@ import { div } from './dom.js';
 import { REPORT_TABS, tabbed } from './projects.js';
 
 /** @param {string} reason */
-const unusable = (reason) => [pageHeader('Shared reports', ''), div('card', empty('This link does not work', reason))];
+const unusable = (reason) => [
+  pageHeader('Shared reports', ''),
+  div('card', empty('This link does not work', reason)),
+];
 
 /** @type {import('./main.js').View} */
 export async function sharedView(signal, [, tabName]) {
   try {
     await loadCaller();
   } catch (error) {
-    if (error instanceof Error && error.cause === 401) return unusable('It was revoked, or is incomplete. Ask for a new one.');
+    if (error instanceof Error && error.cause === 401)
+      return unusable('It was revoked, or is incomplete. Ask for a new one.');
     return [pageHeader('Shared reports', ''), failure(error, () => location.reload())];
   }
-  if (caller.scopes.join() !== 'reports:read') return unusable('A shared link needs a key with only the scope `reports:read`.');
+  if (caller.scopes.join() !== 'reports:read')
+    return unusable('A shared link needs a key with only the scope `reports:read`.');
   return [
     pageHeader(caller.project_name || String(caller.project), 'Shared reports, read-only'),
-    ...tabbed(signal, { id: caller.project, timezone: caller.project_timezone }, `shared/${sharedKey}`, REPORT_TABS, tabName),
+    ...tabbed(
+      signal,
+      { id: caller.project, timezone: caller.project_timezone },
+      `shared/${sharedKey}`,
+      REPORT_TABS,
+      tabName,
+    ),
   ];
 }

@@ -7,7 +7,16 @@ import { csvButton } from './csv.js';
 import { closeDialog, showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { filterChange, filterFields, valueLabel } from './filters.js';
-import { capitalize, compact, count, fitted, intervalLabel, isFromSdk, number, seconds } from './format.js';
+import {
+  capitalize,
+  compact,
+  count,
+  fitted,
+  intervalLabel,
+  isFromSdk,
+  number,
+  seconds,
+} from './format.js';
 import { currentInterval, intervalOf, period } from './period.js';
 import { routeParams } from './route.js';
 
@@ -23,15 +32,32 @@ const LIVE_REFRESH_MS = 60000;
 const EVENTS = ['events', 'event', 'Events'];
 /** Each card offers one or more lists. @type {List[][]} */
 const CARDS = [
-  [['pages', 'page', 'Pages', 'Top'], ['entry_pages', 'entry_page', 'Entry pages', 'Entry'],
-    ['exit_pages', 'exit_page', 'Exit pages', 'Exit'], ['hosts', 'host', 'Hosts']],
-  [['referrers', 'referrer', 'Referrers'], ['channels', 'channel', 'Channels']],
-  [['campaigns', 'campaign', 'Campaigns'], ['sources', 'source', 'Sources'], ['mediums', 'medium', 'Mediums']],
+  [
+    ['pages', 'page', 'Pages', 'Top'],
+    ['entry_pages', 'entry_page', 'Entry pages', 'Entry'],
+    ['exit_pages', 'exit_page', 'Exit pages', 'Exit'],
+    ['hosts', 'host', 'Hosts'],
+  ],
+  [
+    ['referrers', 'referrer', 'Referrers'],
+    ['channels', 'channel', 'Channels'],
+  ],
+  [
+    ['campaigns', 'campaign', 'Campaigns'],
+    ['sources', 'source', 'Sources'],
+    ['mediums', 'medium', 'Mediums'],
+  ],
   [['countries', 'country', 'Countries']],
-  [['devices', 'device', 'Devices'], ['browsers', 'browser', 'Browsers'], ['operating_systems', 'os', 'Operating systems', 'OS']],
+  [
+    ['devices', 'device', 'Devices'],
+    ['browsers', 'browser', 'Browsers'],
+    ['operating_systems', 'os', 'Operating systems', 'OS'],
+  ],
   [EVENTS],
 ];
-export const LABELS = new Map(CARDS.flat().map(([, filter, title]) => [filter, title.replace(/ies$/, 'y').replace(/s$/, '')]));
+export const LABELS = new Map(
+  CARDS.flat().map(([, filter, title]) => [filter, title.replace(/ies$/, 'y').replace(/s$/, '')]),
+);
 /** What `count` means, where it is not views. @type {Record<string, string>} */
 const COUNTED = { events: 'Events', entry_pages: 'Sessions', exit_pages: 'Sessions' };
 /** @type {Record<string, string>} */
@@ -39,7 +65,8 @@ const HINTS = {
   campaigns: 'Tag your links with `utm_campaign`.',
   sources: 'Tag your links with `utm_source`.',
   mediums: 'Tag your links with `utm_medium`.',
-  countries: 'PostHog events get a country after `tallyman project set ID --enrich`, if the server has `country_header` or ' +
+  countries:
+    'PostHog events get a country after `tallyman project set ID --enrich`, if the server has `country_header` or ' +
     '`country_database`. Segment and other events must send the property `$geoip_country_code`.',
 };
 /** @type {Record<string, { label: string, format?: (value: number) => string }>} */
@@ -58,20 +85,39 @@ function change(name, { current: { [name]: now }, previous: { [name]: before, un
   const { format } = METRICS[name];
   const rate = name === 'bounce_rate';
   if (now === null) return div('muted', 'No sessions');
-  if (before === null || (!before && !rate)) return div('muted', now === before ? 'No change' : 'None before');
-  const rounded = rate ? Math.round(100 * now) - Math.round(100 * before) : Math.round((100 * (now - before)) / before);
-  const [arrow, tone] = rounded ? [rounded > 0 ? '↑' : '↓', rounded > 0 === rate ? 'bad' : 'good'] : ['', 'neutral'];
-  return h('div', { class: 'muted', title: `${(format ?? number)(before)} in the period before${until ? `, until ${until}` : ''}` },
-    h('span', { class: `change ${tone}` }, `${arrow} ${number(Math.abs(rounded))}${rate ? ' pt' : '%'}`),
-    ` from ${(format ?? compact)(before)}`);
+  if (before === null || (!before && !rate))
+    return div('muted', now === before ? 'No change' : 'None before');
+  const rounded = rate
+    ? Math.round(100 * now) - Math.round(100 * before)
+    : Math.round((100 * (now - before)) / before);
+  const [arrow, tone] = rounded
+    ? [rounded > 0 ? '↑' : '↓', rounded > 0 === rate ? 'bad' : 'good']
+    : ['', 'neutral'];
+  return h(
+    'div',
+    {
+      class: 'muted',
+      title: `${(format ?? number)(before)} in the period before${until ? `, until ${until}` : ''}`,
+    },
+    h(
+      'span',
+      { class: `change ${tone}` },
+      `${arrow} ${number(Math.abs(rounded))}${rate ? ' pt' : '%'}`,
+    ),
+    ` from ${(format ?? compact)(before)}`,
+  );
 }
 
 /** @param {Json} result @param {URLSearchParams} params @param {Update} update */
 export function overTime(result, params, update) {
   const { current, previous } = result;
-  const metrics = current.views || previous.views
-    ? ['visitors', 'views', 'sessions', 'bounce_rate', 'session_seconds', 'events'] : ['persons', 'events'];
-  const points = ['current', 'previous'].flatMap((name) => result[name].series.map((/** @type {Json} */ point) => ({ period: name, ...point })));
+  const metrics =
+    current.views || previous.views
+      ? ['visitors', 'views', 'sessions', 'bounce_rate', 'session_seconds', 'events']
+      : ['persons', 'events'];
+  const points = ['current', 'previous'].flatMap((name) =>
+    result[name].series.map((/** @type {Json} */ point) => ({ period: name, ...point })),
+  );
   const metric = metrics.find((name) => name === params.get('metric')) ?? metrics[0];
   const interval = intervalOf(params);
   /** @type {Json[][]} */
@@ -80,30 +126,68 @@ export function overTime(result, params, update) {
   const dates = (/** @type {Json} */ { from, to }) =>
     [...new Set([from, to])].map((day) => intervalLabel(day, 'day', true)).join(' – ');
   const [lastDay, lastTime] = previous.until?.split(' ') ?? [];
-  const until = lastDay ? `, until ${lastDay === previous.to ? '' : `${intervalLabel(lastDay, 'day', true)} `}${lastTime.slice(0, 5)}` : '';
+  const until = lastDay
+    ? `, until ${lastDay === previous.to ? '' : `${intervalLabel(lastDay, 'day', true)} `}${lastTime.slice(0, 5)}`
+    : '';
   const series = [
-    { name: `${METRICS[metric].label}, ${dates(current)}`, values: now.map((point) => point[metric] ?? NaN) },
-    { name: dates(previous) + until, values: before.map((point) => point[metric] ?? NaN),
-      labels: before.map(({ start }) => intervalLabel(start, interval)) },
+    {
+      name: `${METRICS[metric].label}, ${dates(current)}`,
+      values: now.map((point) => point[metric] ?? NaN),
+    },
+    {
+      name: dates(previous) + until,
+      values: before.map((point) => point[metric] ?? NaN),
+      labels: before.map(({ start }) => intervalLabel(start, interval)),
+    },
   ];
-  return div('card',
-    div('metrics', metrics.map((name) => named(name,
-      h('button', { type: 'button', 'aria-pressed': String(name === metric), onclick: () => update({ metric: name }) },
-        div('label', METRICS[name].label),
-        h('div', { class: 'value', title: current[name] >= 1e6 && number(current[name]) },
-          current[name] === null ? '–' : (METRICS[name].format ?? fitted)(current[name])),
-        params.get('range') !== 'all' && change(name, result))))),
-    intervalChart(starts, interval, series.slice(0, previous[metric] ? 2 : 1), currentInterval(starts, params),
-      METRICS[metric].format),
-    div('row end downloads', csvButton('traffic chart', points, 'Chart CSV'), csvButton('traffic totals', [current, previous], 'Totals CSV')));
+  return div(
+    'card',
+    div(
+      'metrics',
+      metrics.map((name) =>
+        named(
+          name,
+          h(
+            'button',
+            {
+              type: 'button',
+              'aria-pressed': String(name === metric),
+              onclick: () => update({ metric: name }),
+            },
+            div('label', METRICS[name].label),
+            h(
+              'div',
+              { class: 'value', title: current[name] >= 1e6 && number(current[name]) },
+              current[name] === null ? '–' : (METRICS[name].format ?? fitted)(current[name]),
+            ),
+            params.get('range') !== 'all' && change(name, result),
+          ),
+        ),
+      ),
+    ),
+    intervalChart(
+      starts,
+      interval,
+      series.slice(0, previous[metric] ? 2 : 1),
+      currentInterval(starts, params),
+      METRICS[metric].format,
+    ),
+    div(
+      'row end downloads',
+      csvButton('traffic chart', points, 'Chart CSV'),
+      csvButton('traffic totals', [current, previous], 'Totals CSV'),
+    ),
+  );
 }
 
 /** While an event is selected, `baseline` is the same report without that filter. @type {typeof report} */
 async function loadWithBaseline(project, name, request, signal) {
   const { event, ...filters } = request.filters ?? {};
   const selected = event && !event.is_not && !event.not_contains;
-  const [result, baseline] = await Promise.all([report(project, name, request, signal),
-    selected && report(project, name, { ...request, filters }, signal)]);
+  const [result, baseline] = await Promise.all([
+    report(project, name, request, signal),
+    selected && report(project, name, { ...request, filters }, signal),
+  ]);
   return { ...result, baseline };
 }
 
@@ -116,11 +200,16 @@ function withRates(result, key) {
   const { persons } = baseline ? baseline.current : current;
   /** A row beyond the baseline's limit has no rate. Two samples could give one above 100. @param {Json} row */
   function rate({ value, visitors }) {
-    const whole = key === 'events' ? persons : baseline[key].find((/** @type {Json} */ row) => row.value === value)?.visitors;
+    const whole =
+      key === 'events'
+        ? persons
+        : baseline[key].find((/** @type {Json} */ row) => row.value === value)?.visitors;
     return visitors && whole ? Math.min(100, Number(((100 * visitors) / whole).toFixed(1))) : null;
   }
-  return { rows: rows.map((row) => /** @type {Json} */ ({ ...row, conversion_percent: rate(row) })),
-    note: `Conv. is the share of ${key === 'events' ? `the ${count(persons, 'person')} with any event` : 'all the row’s visitors who sent the event'}.` };
+  return {
+    rows: rows.map((row) => /** @type {Json} */ ({ ...row, conversion_percent: rate(row) })),
+    note: `Conv. is the share of ${key === 'events' ? `the ${count(persons, 'person')} with any event` : 'all the row’s visitors who sent the event'}.`,
+  };
 }
 
 /** @param {List} list @param {Json[]} rows @param {string} note @param {string} people @param {Update} update */
@@ -132,15 +221,52 @@ function ranking([key, name], rows, note, people, update) {
   }
   const most = Math.max(1, ...rows.map(({ visitors }) => visitors));
   const headings = [LABELS.get(name), people, COUNTED[key] ?? 'Views'];
-  return h('table', { class: 'ranking' }, note && h('caption', { class: 'muted' }, note),
-    h('thead', {}, h('tr', {}, headings.map((text, index) => h('th', { class: index > 0 && 'number' }, text)),
-      note && h('th', { class: 'number' }, 'Conv.'))),
-    h('tbody', {}, rows.map((row) => h('tr', {},
-      h('td', {}, bar(row.visitors / most),
-        named(`${name} ${row.value}`, h('button', { type: 'button', title: row.value, onclick: () => choose(row.value) },
-          valueLabel(name, row.value)))),
-      h('td', { class: 'number' }, fitted(row.visitors)), h('td', { class: 'number muted' }, fitted(row.count)),
-      note && h('td', { class: 'number' }, row.conversion_percent === null ? '–' : `${row.conversion_percent}%`)))));
+  return h(
+    'table',
+    { class: 'ranking' },
+    note && h('caption', { class: 'muted' }, note),
+    h(
+      'thead',
+      {},
+      h(
+        'tr',
+        {},
+        headings.map((text, index) => h('th', { class: index > 0 && 'number' }, text)),
+        note && h('th', { class: 'number' }, 'Conv.'),
+      ),
+    ),
+    h(
+      'tbody',
+      {},
+      rows.map((row) =>
+        h(
+          'tr',
+          {},
+          h(
+            'td',
+            {},
+            bar(row.visitors / most),
+            named(
+              `${name} ${row.value}`,
+              h(
+                'button',
+                { type: 'button', title: row.value, onclick: () => choose(row.value) },
+                valueLabel(name, row.value),
+              ),
+            ),
+          ),
+          h('td', { class: 'number' }, fitted(row.visitors)),
+          h('td', { class: 'number muted' }, fitted(row.count)),
+          note &&
+            h(
+              'td',
+              { class: 'number' },
+              row.conversion_percent === null ? '–' : `${row.conversion_percent}%`,
+            ),
+        ),
+      ),
+    ),
+  );
 }
 
 /** @param {Json} result @param {List[]} lists @param {string} people @param {URLSearchParams} params @param {Update} update */
@@ -151,13 +277,37 @@ function listCard(result, lists, people, params, update) {
   const fromSdk = (/** @type {Json} */ { value }) => Number(key === 'events' && isFromSdk(value));
   const { rows: unsorted, note } = withRates(result, key);
   const rows = unsorted.toSorted((a, b) => fromSdk(a) - fromSdk(b));
-  const switches = lists.length === 1 ? [] : lists.map(([other, , label, tab]) => named(other, h('button',
-    { type: 'button', class: 'switch', 'aria-pressed': String(other === key), onclick: () => update({ [group]: other }) }, tab ?? label)));
-  const more = rows.length > ROWS_SHOWN && button('Details',
-    () => showDetails(title, ranking(list, rows, note, people, update)), 'switch');
-  return card({ title, actions: [...switches, more, csvButton(title.toLowerCase(), rows)] }, rows.length
-    ? div('padded', ranking(list, rows.slice(0, ROWS_SHOWN), note, people, update))
-    : empty('None in this period', (!isShared && HINTS[key]) || ''));
+  const switches =
+    lists.length === 1
+      ? []
+      : lists.map(([other, , label, tab]) =>
+          named(
+            other,
+            h(
+              'button',
+              {
+                type: 'button',
+                class: 'switch',
+                'aria-pressed': String(other === key),
+                onclick: () => update({ [group]: other }),
+              },
+              tab ?? label,
+            ),
+          ),
+        );
+  const more =
+    rows.length > ROWS_SHOWN &&
+    button(
+      'Details',
+      () => showDetails(title, ranking(list, rows, note, people, update)),
+      'switch',
+    );
+  return card(
+    { title, actions: [...switches, more, csvButton(title.toLowerCase(), rows)] },
+    rows.length
+      ? div('padded', ranking(list, rows.slice(0, ROWS_SHOWN), note, people, update))
+      : empty('None in this period', (!isShared && HINTS[key]) || ''),
+  );
 }
 
 /** @param {string} id @param {Json} result @param {URLSearchParams} params @param {Update} update */
@@ -168,19 +318,35 @@ function render(id, result, params, update) {
   }
   if (!current.events && !previous.events) return div('card', nothingFound());
   if (!current.views && !previous.views) {
-    return [overTime(result, params, update), listCard(result, [EVENTS], 'Persons', params, update)];
+    return [
+      overTime(result, params, update),
+      listCard(result, [EVENTS], 'Persons', params, update),
+    ];
   }
   return [
-    !isShared && current.events > 0 && result.hint &&
-      h('ul', { class: 'card problems' }, h('li', { class: 'warn' }, div('', prose(`${capitalize(result.hint)}.`)))),
+    !isShared &&
+      current.events > 0 &&
+      result.hint &&
+      h(
+        'ul',
+        { class: 'card problems' },
+        h('li', { class: 'warn' }, div('', prose(`${capitalize(result.hint)}.`))),
+      ),
     overTime(result, params, update),
-    div('halves', CARDS.map((lists) => listCard(result, lists, 'Visitors', params, update))),
+    div(
+      'halves',
+      CARDS.map((lists) => listCard(result, lists, 'Visitors', params, update)),
+    ),
   ];
 }
 
 /** @type {import('./projects.js').Tab} */
 export function trafficTab(signal, { id }) {
-  const status = h('div', { class: 'live-visitors', title: 'Visitors in the last five minutes', hidden: true });
+  const status = h('div', {
+    class: 'live-visitors',
+    title: 'Visitors in the last five minutes',
+    hidden: true,
+  });
   /** @type {Json} */
   let latest = {};
   /** @param {Json} result */
@@ -193,8 +359,15 @@ export function trafficTab(signal, { id }) {
   async function refreshLive() {
     const [params, shown] = [routeParams(), latest];
     if (document.hidden || shown.live_visitors == null) return;
-    const request = { ...filterFields(params), timezone: period(params).timezone, days: 1, limit: 1 };
-    const result = await report(id, 'traffic', request, signal).catch(() => ({ live_visitors: null }));
+    const request = {
+      ...filterFields(params),
+      timezone: period(params).timezone,
+      days: 1,
+      limit: 1,
+    };
+    const result = await report(id, 'traffic', request, signal).catch(() => ({
+      live_visitors: null,
+    }));
     if (shown === latest) showLive(result);
   }
   const timer = setInterval(refreshLive, LIVE_REFRESH_MS);
@@ -202,8 +375,14 @@ export function trafficTab(signal, { id }) {
   return analysis(signal, id, {
     operation: 'traffic',
     load: loadWithBaseline,
-    request: (params) => ({ interval: intervalOf(params), limit: Number(params.get('limit') ?? ROWS_MAX) }),
-    filters: { labels: LABELS, suggest: (name) => latest[CARDS.flat().find(([, filter]) => filter === name)?.[0] ?? ''] },
+    request: (params) => ({
+      interval: intervalOf(params),
+      limit: Number(params.get('limit') ?? ROWS_MAX),
+    }),
+    filters: {
+      labels: LABELS,
+      suggest: (name) => latest[CARDS.flat().find(([, filter]) => filter === name)?.[0] ?? ''],
+    },
     status,
     render(result, params, update) {
       if (result !== latest) showLive(result);
