@@ -21,6 +21,7 @@
     X(files, js) \
     X(filters, js) \
     X(format, js) \
+    X(funnels, js) \
     X(history, js) \
     X(index, html) \
     X(keys, js) \
@@ -40,12 +41,14 @@
     X(query, js) \
     X(rejected, js) \
     X(result, js) \
+    X(retention, js) \
     X(route, js) \
     X(saved, js) \
     X(saved_reports, js) \
     X(setup, js) \
     X(shared, js) \
-    X(traffic, js)
+    X(traffic, js) \
+    X(trends, js)
 
 #define EMBED(name, extension) \
     __asm__(".pushsection .rodata\n" \

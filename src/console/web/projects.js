@@ -17,9 +17,9 @@ import {
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { eventsTab } from './events.js';
-import { funnelsTab, retentionTab, trendsTab } from './explore.js';
 import { filesTab } from './files.js';
 import { capitalize, count, number, relative } from './format.js';
+import { funnelsTab } from './funnels.js';
 import { createLink, keysTab } from './keys.js';
 import { live, pageOf, pagedTable } from './live.js';
 import { setDefaultZone, withPeriodOf } from './period.js';
@@ -28,10 +28,12 @@ import { pipelinesTab } from './pipelines.js';
 import { concernsProject, problemList } from './problems.js';
 import { quarantineTab } from './quarantine.js';
 import { rejectedTab } from './rejected.js';
+import { retentionTab } from './retention.js';
 import { routeParams, withParams } from './route.js';
 import { savedTab } from './saved_reports.js';
 import { setupTab } from './setup.js';
 import { trafficTab } from './traffic.js';
+import { trendsTab } from './trends.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./dom.js').Content} Content */

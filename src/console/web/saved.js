@@ -87,37 +87,49 @@ export function reopen({ name, kind, measure, request: stored }) {
   return { tab, request, params: new URLSearchParams(pairs) };
 }
 
-/** @param {string} project @param {string} kind @param {(params: URLSearchParams) => Json} requestOf */
-export async function saveReport(project, kind, requestOf) {
-  /** @param {URLSearchParams} source @returns {Json} */
-  function fieldsOf(source) {
-    const [fields, chosen] = [
-      requestOf(source),
-      source.get('metric') ?? source.get('count') ?? undefined,
-    ];
-    if (['all', 'since'].includes(source.get('range') ?? '')) delete fields.to;
-    return {
-      ...fields,
-      measure: ['sum', 'mean'].includes(chosen ?? '') && !fields.sum ? undefined : chosen,
-    };
-  }
-  const params = routeParams();
-  const { reports } = params.has('saved') ? await api(reportsPath(project)) : { reports: [] };
-  const saved = reports.find(
-    (/** @type {Json} */ each) =>
-      each.name === params.get('saved') && each.kind === kind && each.request,
-  );
-  // A reopened report keeps the stored value of each field that was not changed on the page.
-  const [before, now] = [saved ? fieldsOf(reopen(saved).params) : {}, fieldsOf(params)];
-  const changed = Object.keys({ ...before, ...now }).filter(
-    (key) => JSON.stringify(before[key]) !== JSON.stringify(now[key]),
-  );
+/** @typedef {(params: URLSearchParams) => Json} RequestOf */
+
+/**
+ * The request and the charted measure that a page's parameters stand for.
+ * @param {URLSearchParams} params @param {RequestOf} requestOf @returns {Json}
+ */
+function fieldsOf(params, requestOf) {
+  const fields = requestOf(params);
+  const measure = params.get('metric') ?? params.get('count') ?? undefined;
+  const lacksProperty = ['sum', 'mean'].includes(measure ?? '') && !fields.sum;
+  if (['all', 'since'].includes(params.get('range') ?? '')) delete fields.to;
+  return { ...fields, measure: lacksProperty ? undefined : measure };
+}
+
+/** The fields of a period only change together. @param {Json} opened @param {Json} edited */
+function changedFields(opened, edited) {
   const period = ['range', 'days', 'from', 'to'];
+  const changed = Object.keys({ ...opened, ...edited }).filter(
+    (key) => JSON.stringify(opened[key]) !== JSON.stringify(edited[key]),
+  );
   if (period.some((key) => changed.includes(key))) changed.push(...period, 'interval');
+  return changed;
+}
+
+/** @param {string} project @param {string} kind @param {string | null} name */
+async function findSaved(project, kind, name) {
+  /** @type {Json[]} */
+  const reports = name ? (await api(reportsPath(project))).reports : [];
+  return reports.find((each) => each.name === name && each.kind === kind && each.request);
+}
+
+/** @param {string} project @param {string} kind @param {RequestOf} requestOf */
+export async function saveReport(project, kind, requestOf) {
+  const params = routeParams();
+  const saved = await findSaved(project, kind, params.get('saved'));
+  const opened = saved ? fieldsOf(reopen(saved).params, requestOf) : {};
+  const edited = fieldsOf(params, requestOf);
+  const changed = changedFields(opened, edited);
+  // A reopened report keeps the stored value of each field that was not changed on the page.
   const { measure, ...request } = {
     ...saved?.request,
     measure: saved?.measure ?? undefined,
-    ...Object.fromEntries(changed.map((key) => [key, now[key]])),
+    ...Object.fromEntries(changed.map((key) => [key, edited[key]])),
   };
   // Shorter intervals of a growing period would pass the server's limit on their number.
   const grows = request.from && !request.to && request.interval && changed.includes('interval');

@@ -5,17 +5,30 @@ import { SERIES_MAX } from './chart.js';
 import { button, empty, failure, link } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
-import { savedChart } from './explore.js';
+import { emptyCatalog } from './explore.js';
 import { describe, filtersIn } from './filters.js';
 import { capitalize } from './format.js';
+import { funnelCards } from './funnels.js';
 import { periodLabel } from './period.js';
+import { cohortCards } from './retention.js';
 import { reopen, reportsPath } from './saved.js';
 import { LABELS, overTime } from './traffic.js';
+import { trendCards } from './trends.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
 /** A project runs three queries at once, so this leaves one for other users. */
 const LOADS_MAX = 2;
+
+/**
+ * @param {import('./explore.js').Catalog} catalog @param {string} kind
+ * @param {Json} result @param {URLSearchParams} params @param {Json} request
+ */
+function savedChart(catalog, kind, result, params, request) {
+  if (kind === 'trend') return trendCards(catalog, result, params);
+  if (kind === 'funnel') return funnelCards(catalog, result, params, request);
+  return cohortCards(result, params, request);
+}
 
 /** @param {AbortSignal} signal @param {Json} project @param {Json} saved */
 function reportCard(signal, { id }, saved) {
@@ -34,7 +47,7 @@ function reportCard(signal, { id }, saved) {
       output,
       kind === 'traffic'
         ? overTime(result, params, chooseMetric)
-        : savedChart(signal, id, kind, result, params, request),
+        : savedChart(emptyCatalog(signal, id), kind, result, params, request),
       sampleNote(result),
       footnote(result),
     );

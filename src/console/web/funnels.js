@@ -1,0 +1,230 @@
+// The funnel report and the editor of its steps.
+import { nothingFound } from './analysis.js';
+import { isShared, report } from './api.js';
+import { bar } from './chart.js';
+import { button, card, link, named } from './components.js';
+import { csvButton } from './csv.js';
+import { showDetails } from './dialog.js';
+import { div, h } from './dom.js';
+import { personRoute } from './events.js';
+import {
+  builder,
+  choice,
+  common,
+  groupName,
+  groups,
+  nameChoice,
+  omitted,
+  withCatalog,
+} from './explore.js';
+import {
+  askFilter,
+  describe,
+  filterAddition,
+  filterChange,
+  filterChips,
+  filterObject,
+  filtersIn,
+} from './filters.js';
+import { count, isFromSdk, number, percent, seconds } from './format.js';
+
+/** @typedef {import('./api.js').Json} Json */
+/** @typedef {import('./explore.js').Catalog} Catalog */
+/** @typedef {import('./analysis.js').Update} Update */
+
+const STEPS_MAX = 10;
+const DROPPED_MAX = 100;
+const WINDOWS = {
+  3600: '1 hour',
+  86400: '1 day',
+  604800: '7 days',
+  1209600: '14 days',
+  2592000: '30 days',
+};
+const DEFAULT_WINDOW = '1209600';
+
+/** The steps in the URL, or the commonest event followed by the commonest custom one. @param {Catalog} catalog @param {URLSearchParams} params */
+function stepsOf({ names: [first, ...others] }, params) {
+  const steps = params.getAll('step');
+  return steps.length > 1 ? steps : [first, others.find((name) => !isFromSdk(name)) ?? first];
+}
+
+/** @param {URLSearchParams} params @param {number} at */
+const stepFilters = (params, at) => filtersIn(params, `step${at + 1}`);
+
+/** The filters of later steps move up with them. @param {URLSearchParams} params @param {string[]} steps @param {number} removed */
+function stepRemoval(params, steps, removed) {
+  const filters = steps.map((_, at) => stepFilters(params, at));
+  return Object.assign(
+    { step: steps.toSpliced(removed, 1) },
+    ...filters.flat().map((filter) => filterChange(filter, [])),
+    ...filters
+      .toSpliced(removed, 1)
+      .flatMap((own, at) =>
+        own.map((filter) => filterChange({ ...filter, scope: `step${at + 1}` })),
+      ),
+  );
+}
+
+/** @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update @param {string[]} steps @param {number} at */
+function stepEditor({ signal, project, names, labels, suggest }, params, update, steps, at) {
+  const title = `Filter step ${at + 1}`;
+  const addFilter = () =>
+    askFilter(signal, project, { title, labels, suggest, scope: `step${at + 1}` }, (filter) =>
+      update({ step: steps, ...filterAddition(params, filter) }),
+    );
+  return div(
+    'step',
+    nameChoice(`Step ${at + 1}`, names, steps[at], (name) =>
+      update({ step: steps.with(at, name) }),
+    ),
+    div(
+      'row',
+      filterChips(stepFilters(params, at), labels, update),
+      named(
+        title,
+        h('button', { type: 'button', 'aria-label': title, onclick: addFilter }, 'Filter'),
+      ),
+    ),
+    steps.length > 2 &&
+      h(
+        'button',
+        {
+          type: 'button',
+          'aria-label': `Remove step ${at + 1}`,
+          onclick: () => update(stepRemoval(params, steps, at)),
+        },
+        '×',
+      ),
+  );
+}
+
+/** @param {Catalog} catalog @param {Json} request @param {Json} row */
+async function showDropped({ signal, project }, request, { value, step }) {
+  const { steps } = await report(
+    project,
+    'funnel',
+    { ...request, list_dropped: true, limit: DROPPED_MAX },
+    signal,
+  );
+  /** @type {{ dropped: number, dropped_ids: string[] }} */
+  const { dropped, dropped_ids: ids } = steps.find(
+    (/** @type {Json} */ row) => row.value === value && row.step === step,
+  ) ?? { dropped: 0, dropped_ids: [] };
+  showDetails(
+    `Dropped off before step ${step}`,
+    [
+      div('muted', `${ids.length < dropped ? `${ids.length} of ` : ''}${count(dropped, 'person')}`),
+      h(
+        'ul',
+        { class: 'ids' },
+        ids.map((id) => h('li', {}, link(id, personRoute(project, id)))),
+      ),
+    ],
+    csvButton(
+      `dropped persons ${value ?? ''}`.trim(),
+      ids.map((id) => ({ distinct_id: id })),
+    ),
+  );
+}
+
+/** @param {Catalog} catalog @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
+function funnel(catalog, [value, steps], params, request) {
+  const entered = steps[0].persons;
+  const converted = steps[steps.length - 1].persons;
+  const note = `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, 'person')}`;
+  const actions = csvButton(`funnel ${groupName(value, '', params)}`.trim(), steps);
+  return card(
+    { title: groupName(value, 'All persons', params), note, actions },
+    h(
+      'ol',
+      { class: 'funnel' },
+      steps.map((row, at) => {
+        const { event, persons, dropped, median_seconds: median } = row;
+        const filters = [...(at ? [] : filtersIn(params, 'filter')), ...stepFilters(params, at)];
+        const lost =
+          at > 0 && `${number(dropped)} dropped off (${percent(dropped, steps[at - 1].persons)})`;
+        return h(
+          'li',
+          {},
+          div(
+            'toolbar',
+            div(
+              '',
+              h('strong', {}, `${at + 1}. ${event}`),
+              filters.map((filter) => ` · ${describe(filter, catalog.labels)}`),
+            ),
+            div(
+              '',
+              h('strong', {}, percent(persons, entered)),
+              h('span', { class: 'muted' }, ` · ${count(persons, 'person')}`),
+            ),
+          ),
+          bar(persons / entered),
+          lost &&
+            div(
+              'muted',
+              dropped && !isShared
+                ? button(lost, () => showDropped(catalog, request, row), 'link')
+                : lost,
+              median !== null && ` · median time ${seconds(median)}`,
+            ),
+        );
+      }),
+    ),
+  );
+}
+
+/** @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request */
+export function funnelCards(catalog, result, params, request) {
+  const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
+  if (funnels.length === 0) return div('card', nothingFound());
+  return [
+    div(
+      funnels.length > 1 ? 'halves' : 'stack',
+      funnels.map((group) => funnel(catalog, group, params, request)),
+    ),
+    omitted(result, params),
+  ];
+}
+
+export const funnelsTab = withCatalog((catalog) => ({
+  operation: 'funnel',
+  filterNote: 'A property is that of the first step. Each step also has its own filters.',
+  request(params) {
+    const steps = stepsOf(catalog, params);
+    return {
+      ...common(params),
+      steps,
+      step_filters: steps.map((_, at) => filterObject(stepFilters(params, at)) ?? {}),
+      window_seconds: Number(params.get('window') ?? DEFAULT_WINDOW),
+    };
+  },
+  controls(params, update) {
+    const steps = stepsOf(catalog, params);
+    const within = params.get('window') ?? DEFAULT_WINDOW;
+    const next =
+      catalog.names.find((name) => !steps.includes(name) && !isFromSdk(name)) ?? catalog.names[0];
+    return builder(
+      catalog,
+      params,
+      update,
+      div(
+        'steps',
+        steps.map((_, at) => stepEditor(catalog, params, update, steps, at)),
+        steps.length < STEPS_MAX &&
+          named(
+            'add',
+            button('Add step', () => update({ step: [...steps, next] })),
+          ),
+      ),
+      choice(
+        'Within',
+        Object.entries({ [within]: seconds(Number(within)), ...WINDOWS }),
+        within,
+        (window) => update({ window }),
+      ),
+    );
+  },
+  render: (result, params, _update, request) => funnelCards(catalog, result, params, request),
+}));

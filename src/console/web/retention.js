@@ -1,0 +1,135 @@
+// The retention report: how many persons of each cohort came back.
+import { nothingFound } from './analysis.js';
+import { card, empty, table } from './components.js';
+import { csvButton } from './csv.js';
+import { div, h } from './dom.js';
+import {
+  builder,
+  choice,
+  common,
+  groupName,
+  groups,
+  intervalChoice,
+  nameChoice,
+  omitted,
+  withCatalog,
+} from './explore.js';
+import { capitalize, count, intervalLabel, number, percent } from './format.js';
+import { intervalOf } from './period.js';
+
+/** @typedef {import('./api.js').Json} Json */
+
+const COHORTS_WANTED = 14;
+
+/** @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
+function cohortTable(
+  [value, cohorts],
+  params,
+  { interval, cohort, event = 'any event', return_event: returnEvent = event },
+) {
+  const width = Math.max(
+    ...cohorts.map(({ returned, ended }) => Math.min(returned.length, ended + 1)),
+  );
+  // Nearly everyone is counted in the first interval, so the later ones set the scale.
+  const best = Math.max(
+    0.01,
+    ...cohorts.map(({ persons, returned }) => Math.max(0, ...returned.slice(1)) / persons),
+  );
+  /** @param {number} at @returns {import('./components.js').Column} */
+  const column = (at) => [
+    `${capitalize(interval)} ${at}`,
+    ({ persons, returned, ended }) =>
+      at < returned.length &&
+      at <= ended &&
+      h(
+        'div',
+        {
+          class:
+            at === ended
+              ? 'running'
+              : `heat-${Math.min(5, Math.ceil((4 * returned[at]) / persons / best))}`,
+          title: `${count(returned[at], 'person')}${at === ended ? ' so far' : ''}`,
+        },
+        percent(returned[at], persons),
+      ),
+    'heat',
+  ];
+  const running = cohorts.some(({ returned, ended }) => ended < returned.length);
+  const note =
+    `Did ${event}, then ${returnEvent}. Grouped by their first ${interval} ${cohort === 'first_ever' ? 'ever' : 'in the period'}.` +
+    (running ? ` A dashed ${interval} is still running, or cut off by the period.` : '');
+  const actions = csvButton(`retention ${groupName(value, '', params)}`.trim(), cohorts);
+  return card(
+    { title: groupName(value, 'All persons', params), note, actions },
+    table(
+      [
+        ['Cohort', ({ start }) => intervalLabel(start, interval)],
+        ['Persons', ({ persons }) => number(persons), 'number'],
+        ...Array.from({ length: width }, (_, at) => column(at)),
+      ],
+      cohorts,
+      'grid',
+    ),
+  );
+}
+
+/** @param {Json} request */
+const noCohorts = ({ cohort }) =>
+  cohort === 'first_ever'
+    ? empty(
+        'Nobody is new in this period',
+        'Try a longer period, or count the first time in the period.',
+      )
+    : nothingFound();
+
+/** @param {Json} result @param {URLSearchParams} params @param {Json} request */
+export const cohortCards = (result, params, request) =>
+  result.cohorts.length === 0
+    ? div('card', noCohorts(request))
+    : [
+        ...groups(result.cohorts).map((group) => cohortTable(group, params, request)),
+        omitted(result, params),
+      ];
+
+export const retentionTab = withCatalog((catalog) => ({
+  operation: 'retention',
+  filterNote: 'A property is that of the event that starts a cohort.',
+  request: (params) => ({
+    ...common(params),
+    interval: intervalOf(params, COHORTS_WANTED),
+    cohort: params.get('cohort') ?? 'first_ever',
+    event: params.get('event') ?? undefined,
+    return_event: params.get('return') ?? undefined,
+  }),
+  controls: (params, update) =>
+    builder(
+      catalog,
+      params,
+      update,
+      nameChoice(
+        'First did',
+        catalog.names,
+        params.get('event'),
+        (event) => update({ event }),
+        'Any event',
+      ),
+      choice(
+        'For the first time',
+        [
+          ['', 'Ever'],
+          ['first_in_period', 'In the period'],
+        ],
+        params.get('cohort') ?? '',
+        (cohort) => update({ cohort }),
+      ),
+      nameChoice(
+        'Came back and did',
+        catalog.names,
+        params.get('return'),
+        (name) => update({ return: name }),
+        'The same',
+      ),
+      intervalChoice(params, update, intervalOf(params, COHORTS_WANTED)),
+    ),
+  render: (result, params, _update, request) => cohortCards(result, params, request),
+}));
