@@ -33,6 +33,7 @@
 #include <string.h>
 
 #include "backup/data_loss.h"
+#include "backup/server_reserve.h"
 #include "base/ensure.h"
 #include "cluster/membership.h"
 #include "events/parts/inventory.h"
@@ -40,6 +41,7 @@
 #include "history/journal/cut.h"
 #include "history/journal/epoch.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 #include "store/restore/copy.h"
 #include "store/store.h"
 #include "term/output.h"
@@ -78,6 +80,7 @@ static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err
         r = client_refusal(client, &answer, e);
     }
     if (r == 0) {
+        server_reserve_from_status(b->data, buf_slice(&answer.body));
         b->engine_expected = expects_engine(buf_slice(&answer.body));
         bool ok = json_member(buf_slice(&answer.body), SLICE("frontier"), &frontier) &&
                   json_member(frontier, SLICE("event_id"), &value);
@@ -202,13 +205,18 @@ static void on_pages(void *ctx, uint64_t done, uint64_t total)
     progress_update(&b->progress, b->moved);
 }
 
+/* Pages that are still in the WAL may add to the size of the copy. */
 static int check_database_space(const struct backup *b, const char *name, struct err *e)
 {
+    static const char *const suffixes[] = {"", "-wal"};
     char path[BACKUP_FULL_MAX];
     struct os_stat st;
-    bool exists = b->options.staging && backup_join(path, b->data, name, NULL) == 0 &&
-                  os_stat(path, &st) == 0;
-    return exists ? backup_check_space(b, st.size, e) : 0;
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < sizeof suffixes / sizeof *suffixes; i++) {
+        (void)snprintf(path, sizeof path, "%s/%s%s", b->data, name, suffixes[i]);
+        bytes += os_stat(path, &st) == 0 ? st.size : 0;
+    }
+    return bytes > 0 ? backup_check_space(b, bytes, e) : 0;
 }
 
 int backup_database(struct backup *b, const char *name, struct err *e)
@@ -317,6 +325,7 @@ int backup_run(struct backup *b, const char *data, const char *dir,
         .data = data, .data_fd = -1, .dir_fd = -1, .target = *target, .options = *options};
     b->list.fd = -1;
     progress_start_silent(&b->progress, "backup", 0, 0);
+    disk_reserve_attach(data, 0); /* until a running server reports its own */
     int r = restore_check(data, e);
     if (r == 0) {
         r = backup_begin(b, dir, e);

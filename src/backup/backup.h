@@ -23,8 +23,6 @@
 #define BACKUP_HEAD_KEY "head.key"
 #define RESTORE_MARKER  "restoring" /* in a data directory: a restore that has not ended */
 
-#define BACKUP_SPARE_BYTES (UINT64_C(256) << 20) /* that a copy in the data directory leaves free */
-
 #define BACKUP_MOVED_HINT "After a move to an external ClickHouse, remove engine/"
 
 /* One file of the last backup: what may be kept of it. */
@@ -88,9 +86,9 @@ void backup_free(struct backup *b);
 enum backup_kind {
     BACKUP_FRESH, /* copied each time */
     BACKUP_SMALL, /* read, and kept when the last backup has the same */
+    /* The rest are never changed in place, so a staging copy links them. */
     BACKUP_FIXED, /* its name says its content: kept by name and size when the last one is sound */
-    /* These two are never changed in place, so a staging copy links them. */
-    BACKUP_GENERATION, /* otherwise as BACKUP_FIXED */
+    BACKUP_GENERATION, /* the same, but the caller has not verified it */
     BACKUP_PART        /* otherwise as BACKUP_SMALL */
 };
 /* Copies DATA/path, or its first `limit` bytes, into the tree, synced. Fills *out, for backup_put;
@@ -133,7 +131,7 @@ int backup_join(char out[BACKUP_FULL_MAX], const char *root, const char *path,
                 struct err *e) MUST_CHECK;
 /* 1 if ROOT/path exists, 0 if not, or an error. */
 int backup_exists(const char *root, const char *path, struct err *e) MUST_CHECK;
-/* ERR_NO_SPACE if a staging copy of this size would leave the server too little disk space. */
+/* ERR_NO_SPACE if a copy of this size would take disk space that capture needs. */
 int backup_check_space(const struct backup *b, uint64_t bytes, struct err *e) MUST_CHECK;
 void backup_moved(struct backup *b, uint64_t bytes);
 

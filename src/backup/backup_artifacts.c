@@ -134,8 +134,11 @@ static int take_intact(struct walk *w, const char *path, uint64_t size, const ch
     char full[BACKUP_FULL_MAX];
     struct os_stat st;
     struct err why = {0};
-    bool kept = backup_knows(w->b, path, size) && backup_join(full, w->b->data, path, NULL) == 0 &&
-                os_stat(full, &st) == 0 && st.size == size;
+    /* A staging copy is a link, which shares any damage, so each full run verifies the file. */
+    bool trusted = !w->b->options.staging || w->b->options.quick;
+    bool kept = trusted && backup_knows(w->b, path, size) &&
+                backup_join(full, w->b->data, path, NULL) == 0 && os_stat(full, &st) == 0 &&
+                st.size == size;
     if (kept || upload_check_content(w->b->data, path, size, blake3_hex, &why) != ERR_CORRUPT) {
         return take_bytes(w, path);
     }

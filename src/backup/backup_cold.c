@@ -4,20 +4,21 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "base/log.h"
 #include "events/engine/cold.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "os/text_file.h"
+#include "store/disk_reserve.h"
 
 #define SNAPSHOTS      "engine/" COLD_BACKUP_DIR
 #define DEFINITION_MAX (1u << 20)
 
-/* The snapshot must not fill the disk that intake needs. */
 static const char find_table[] =
-    "SELECT toString(uuid) FROM system.tables WHERE database = '" EVENTS_DATABASE
-    "' AND name = '" EVENTS_TABLE "' AND filesystemAvailable() > total_bytes + 1073741824";
+    "SELECT concat(toString(uuid), ' ', toString(total_bytes)) FROM system.tables"
+    " WHERE database = '" EVENTS_DATABASE "' AND name = '" EVENTS_TABLE "'";
 
 bool backup_is_tiered(const struct backup *b)
 {
@@ -49,9 +50,13 @@ int backup_cold_snapshot(struct backup *b, struct net *engine, struct cold_snaps
     if (r != 0) {
         return r;
     }
-    if (response[0] == '\0') {
-        return err_set(e, ERR_NO_SPACE,
-                       "the data directory's disk needs room for all events plus 1 GiB");
+    if (strlen(response) <= UUID_TEXT_LEN) {
+        return err_set(e, ERR_REFUSED, "the engine has no table " EVENTS_TABLE);
+    }
+    r = disk_reserve_check(b->data, strtoull(response + UUID_TEXT_LEN, NULL, 10),
+                           "the backup's temporary copy of all events", e);
+    if (r != 0) {
+        return r;
     }
     (void)snprintf(out->table, sizeof out->table, "engine/data/store/%.3s/%.36s", response,
                    response);

@@ -17,6 +17,7 @@
 #include "backup/backup.h"
 #include "base/ensure.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 
 #define PIECE_BYTES (1u << 20)
 #define DEPTH_MAX   32u
@@ -42,15 +43,15 @@ int backup_exists(const char *root, const char *path, struct err *e)
 
 int backup_check_space(const struct backup *b, uint64_t bytes, struct err *e)
 {
-    uint64_t free_bytes = 0;
-    if (!b->options.staging || os_free_space(b->tree, &free_bytes) != 0 ||
-        free_bytes >= bytes + BACKUP_SPARE_BYTES) {
+    struct err why;
+    if (disk_reserve_check(b->tree, bytes, "the backup", &why) == 0) {
         return 0;
     }
-    return err_set(e, ERR_NO_SPACE,
-                   "the copy in %.180s would leave less than 256 MiB free. Make space; deleting "
-                   "that copy frees what it holds of deleted data",
-                   b->dir);
+    return err_set(
+        e, ERR_NO_SPACE, "%.150s. %s", why.text,
+        b->options.staging
+            ? "Free some space; deleting offsite/copy frees what it holds of deleted data"
+            : "Free some space, or back up to another disk");
 }
 
 void backup_moved(struct backup *b, uint64_t bytes)
@@ -93,6 +94,10 @@ static int run_through(struct backup *b, int fd, int to, uint64_t size, const ch
         }
         at += n;
         backup_moved(b, n);
+        /* Other writers may have taken the space since the copy began. */
+        if (to >= 0 && at < size && backup_check_space(b, size - at, e) != 0) {
+            return ERR_NO_SPACE;
+        }
     }
     sha256_end(&h, digest);
     return 0;
@@ -154,6 +159,16 @@ static bool is_same_file(const char *root, const char *path, const struct os_sta
            other.inode == st->inode && other.device == st->device;
 }
 
+/* Whether the last backup spends space on a separate copy of a file on its own file system. */
+static bool can_replace_with_link(const struct backup *b, const char *path,
+                                  const struct os_stat *st)
+{
+    char full[BACKUP_FULL_MAX];
+    struct os_stat copy;
+    return backup_join(full, b->old_tree, path, NULL) == 0 && os_stat(full, &copy) == 0 &&
+           copy.device == st->device && copy.inode != st->inode;
+}
+
 /* 1: kept. 0: it has to be copied. */
 static int try_keep(struct backup *b, int fd, const struct os_stat *st, enum backup_kind kind,
                     struct backup_entry *out, struct err *e)
@@ -161,6 +176,10 @@ static int try_keep(struct backup *b, int fd, const struct os_stat *st, enum bac
     const struct backup_known *known = kind == BACKUP_FRESH ? NULL : find_known(b, out->path);
     uint8_t digest[SHA256_LEN];
     if (known == NULL || known->size != out->size) {
+        return 0;
+    }
+    if (kind == BACKUP_FIXED && b->options.staging && !b->options.quick &&
+        can_replace_with_link(b, out->path, st)) {
         return 0;
     }
     if (kind == BACKUP_SMALL ||
@@ -280,7 +299,7 @@ int backup_copy_from(struct backup *b, const char *from, const char *path, enum 
         *kept = r == 1;
     }
     if (r == 0) {
-        bool share = b->options.staging && (kind == BACKUP_GENERATION || kind == BACKUP_PART);
+        bool share = b->options.staging && kind != BACKUP_FRESH && kind != BACKUP_SMALL;
         r = share ? share_open(b, fd, &st, full, out, e) : copy_open(b, fd, out, e);
     }
     (void)os_close(fd); /* read only */

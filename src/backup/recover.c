@@ -15,6 +15,7 @@
 #include "net/net.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "store/disk_reserve.h"
 #include "term/pause.h"
 
 #define DROP      "DROP DATABASE IF EXISTS " RECOVERY_DATABASE " SYNC"
@@ -23,6 +24,7 @@
 #define POLLS_MAX 600
 
 struct staging {
+    uint64_t copied_bytes;
     struct recovery *out;
     const char *data; /* of the engine */
     char tree[BACKUP_FULL_MAX];
@@ -136,16 +138,18 @@ static int choose_lost(struct staging *s, struct err *e)
 
 /* ---- copying and attaching ---- */
 
-/* The server needs the rest of the disk. */
-static int check_space(const char *dir, uint64_t bytes, struct err *e)
+/* The server then inserts the staged rows, which can take as much space again. */
+static int check_space(struct staging *s, uint64_t bytes, struct err *e)
 {
-    uint64_t free_bytes = 0;
+    struct err why;
 
-    return os_free_space(dir, &free_bytes) == 0 && free_bytes < bytes + BACKUP_SPARE_BYTES
-               ? err_set(e, ERR_NO_SPACE,
-                         "copying the backup's events would leave less than 256 MiB free; free "
-                         "some space, or recover a month at a time with --from and --until")
-               : 0;
+    s->copied_bytes += bytes;
+    if (disk_reserve_check(s->data, bytes + s->copied_bytes, "the recovery", &why) == 0) {
+        return 0;
+    }
+    return err_set(e, ERR_NO_SPACE, "%.150s. Free some space%s", why.text,
+                   s->out->until_ms != 0 ? ", or recover a month at a time with --from and --until"
+                                         : "");
 }
 
 static int copy_entry(void *ctx, const struct backup_entry *entry, struct err *e)
@@ -159,7 +163,7 @@ static int copy_entry(void *ctx, const struct backup_entry *entry, struct err *e
         if (slice_eq(slice_of(name, strcspn(name, "/")), slice_cstr(p->name))) {
             part_path(dir, s->data, &s->target);
             int r = path_join(path, dir, name, e);
-            r = r != 0 || s->out->until_ms == 0 ? r : check_space(s->data, entry->size, e);
+            r = r != 0 ? r : check_space(s, entry->size, e);
             return r != 0 ? r : restore_entry(NULL, s->tree, entry, path, e);
         }
     }

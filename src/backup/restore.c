@@ -26,13 +26,16 @@
 #include "base/ensure.h"
 #include "events/parts/inventory.h"
 #include "history/journal/epoch.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "store/disk_reserve.h"
 #include "store/paused.h"
 #include "store/restore/backup_record.h"
 #include "store/restore/restored.h"
 
-#define PIECE_BYTES (1u << 20)
+#define PIECE_BYTES   (1u << 20)
+#define BESIDE_SERVER "a restore beside the running server"
 
 struct restore {
     const struct restore_source *source; /* NULL: the backup is in `dir` */
@@ -203,6 +206,10 @@ static int make_data(struct restore *t, struct err *e)
         int synced = os_sync_dir(parent);
         r = synced < 0 ? err_os(e, synced, "sync", parent) : 0;
     }
+    /* A repeat overwrites what the interrupted restore copied, so it is checked file by file. */
+    if (r == 0 && os_is_missing(t->data, RESTORE_MARKER)) {
+        r = disk_reserve_check(t->data, t->out->about.bytes, BESIDE_SERVER, e);
+    }
     return r == 0 ? mark(t, e) : r;
 }
 
@@ -285,6 +292,9 @@ static int restore_one(void *ctx, const struct backup_entry *entry, struct err *
     char path[BACKUP_FULL_MAX];
     int r = backup_join(path, t->data, entry->path, e);
     if (r != 0 || !entry->directory) {
+        if (r == 0 && path_is_missing(path)) {
+            r = disk_reserve_check(t->data, entry->size, BESIDE_SERVER, e);
+        }
         return r != 0 ? r : restore_file(t, entry, path, e);
     }
     r = os_mkdir_exist_ok(path, entry->mode | 0700);

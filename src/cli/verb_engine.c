@@ -1,4 +1,5 @@
 /* tallyman engine: checks the delivered events, and recovers events from a backup. */
+#include "backup/server_reserve.h"
 #include "cli/backup_location.h"
 #include "cli/command.h"
 #include "cli/help.h"
@@ -115,6 +116,7 @@ static int recover(const struct recover_options *o)
         output_error(VERB, "--into, --from and --until need --project");
         return EXIT_USAGE;
     }
+    server_reserve_request(data, &o->server);
     int code =
         o->project != NULL ? recover_project(o, &recovery) : recover_lost(o, &recovery, &report);
     buf_free(&report);

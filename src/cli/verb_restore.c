@@ -1,9 +1,11 @@
 /* tallyman restore: a new data directory of a backup, with every sink paused (backup/backup.h). */
 #include "backup/offsite/offsite.h"
+#include "backup/server_reserve.h"
 #include "cli/backup_location.h"
 #include "cli/restore_list.h"
 #include "cli/verbs.h"
 #include "cluster/membership.h"
+#include "config/config.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "json/write.h"
@@ -119,6 +121,8 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
 {
     struct restore_result result;
     struct err e = {0};
+    /* A drill may share its disk with the live server. */
+    server_reserve_request(config_default_data(), &(struct client_target){.verb = VERB});
     int r = bucket->url != NULL ? offsite_restore(bucket, number, data, how, &result, &e)
                                 : restore_run(dir, number, data, how, &result, &e);
     if (r != 0) {

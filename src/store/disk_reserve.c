@@ -29,6 +29,8 @@ static struct {
     uint64_t setting, table_bytes;
     uint64_t held_bytes, held_inodes;
     uint64_t refill_ns;
+    bool attached;                          /* another process owns the files */
+    uint64_t reported_floor, reported_held; /* its capture floor, and what the files held then */
 } state;
 
 struct shares {
@@ -40,6 +42,13 @@ struct shares {
 static uint64_t least(uint64_t a, uint64_t b)
 {
     return a < b ? a : b;
+}
+
+static uint64_t space_file_bytes(void)
+{
+    struct os_stat st;
+
+    return os_stat(state.space, &st) == 0 ? st.size : 0;
 }
 
 /* False if there is no reserve, or if the file system does not report its size. */
@@ -56,6 +65,13 @@ static bool measure(struct shares *s)
     if (state.setting != 0) {
         s->working = least(s->working, state.setting / 2);
         s->recovery = state.setting - s->working;
+    }
+    if (state.reported_floor != 0) {
+        s->working = least(s->working, state.reported_floor / 3 * 2);
+        s->recovery = state.reported_floor + state.reported_held - s->working - s->working / 2;
+    }
+    if (state.attached) {
+        state.held_bytes = space_file_bytes();
     }
     s->working_inodes = least(s->disk.inodes / 16, FREE_INODES_MAX);
     s->recovery_inodes = least(s->disk.inodes / 16, HELD_INODES_MAX);
@@ -89,6 +105,62 @@ void disk_reserve_read(struct disk_reserve *out)
     *out = measure(&s) ? levels(&s)
                        : (struct disk_reserve){.free_bytes = UINT64_MAX, .free_inodes = UINT64_MAX};
     mutex_unlock(&lock);
+}
+
+uint64_t disk_reserve_capture_floor(void)
+{
+    struct disk_reserve r;
+
+    disk_reserve_read(&r);
+    return r.bytes + r.margin_bytes;
+}
+
+static uint64_t bulk_floor(const struct disk_reserve *r)
+{
+    return r->bytes + 2 * r->margin_bytes;
+}
+
+uint64_t disk_reserve_bulk_floor(void)
+{
+    struct disk_reserve r;
+
+    disk_reserve_read(&r);
+    return bulk_floor(&r);
+}
+
+static bool is_on_data_disk(const char *dir)
+{
+    struct os_stat data, other;
+
+    mutex_lock(&lock);
+    bool same = state.data != NULL && os_stat(state.data, &data) == 0 &&
+                os_stat(dir, &other) == 0 && data.device == other.device;
+    mutex_unlock(&lock);
+    return same;
+}
+
+int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e)
+{
+    struct disk_reserve r;
+
+    disk_reserve_read(&r);
+    uint64_t floor = bulk_floor(&r), inodes = r.inodes + r.inodes / 4;
+    bool fits = r.free_bytes >= floor && r.free_bytes - floor >= bytes;
+
+    if ((fits && r.free_inodes >= inodes) || !is_on_data_disk(dir)) {
+        return 0;
+    }
+    if (fits) {
+        return err_set(e, ERR_NO_SPACE,
+                       "%s needs more inodes on the data disk, where %llu must stay free for "
+                       "capture",
+                       job, (unsigned long long)inodes);
+    }
+    return err_set(e, ERR_NO_SPACE,
+                   "%s needs at least %llu MiB more free space on the data disk, where %llu MiB "
+                   "must stay free for capture",
+                   job, (unsigned long long)((floor + bytes - r.free_bytes + MIB - 1) / MIB),
+                   (unsigned long long)((floor + MIB - 1) / MIB));
 }
 
 bool disk_reserve_reached(void)
@@ -208,23 +280,39 @@ void disk_reserve_release(void)
     struct shares s;
 
     mutex_lock(&lock);
-    if (measure(&s) && (s.disk.free_bytes < s.working + s.recovery ||
-                        s.disk.free_inodes < s.working_inodes + s.recovery_inodes)) {
+    if (!state.attached && measure(&s) &&
+        (s.disk.free_bytes < s.working + s.recovery ||
+         s.disk.free_inodes < s.working_inodes + s.recovery_inodes)) {
         remove_files();
     }
     mutex_unlock(&lock);
 }
 
-void disk_reserve_open(const char *data, uint64_t setting)
+static void set_directory(const char *data)
 {
     struct err e = {0};
 
-    mutex_lock(&lock);
     if (path_join(state.dir, data, "reserve", &e) == 0 &&
         path_join(state.space, state.dir, SPACE_FILE, &e) == 0) {
         state.data = data;
-        state.setting = setting;
     }
+}
+
+void disk_reserve_open(const char *data, uint64_t setting)
+{
+    mutex_lock(&lock);
+    set_directory(data);
+    state.setting = setting;
     mutex_unlock(&lock);
     disk_reserve_release();
+}
+
+void disk_reserve_attach(const char *data, uint64_t reported)
+{
+    mutex_lock(&lock);
+    set_directory(data);
+    state.attached = true;
+    state.reported_floor = reported;
+    state.reported_held = space_file_bytes();
+    mutex_unlock(&lock);
 }

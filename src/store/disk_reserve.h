@@ -3,12 +3,15 @@
  *
  * Part of the reserve is allocated to files in DATA/reserve, where other programs cannot take it.
  * Those files hold no data. There is one reserve for the process, and any thread may call these
- * functions. Until disk_reserve_open there is no reserve, and room is unlimited. */
+ * functions. Until disk_reserve_open or disk_reserve_attach there is no reserve, and room is
+ * unlimited. */
 #ifndef STORE_DISK_RESERVE_H
 #define STORE_DISK_RESERVE_H
 
 #include <stdbool.h>
 #include <stdint.h>
+
+#include "base/err.h"
 
 struct disk_reserve {
     uint64_t free_bytes, free_inodes; /* the latter is UINT64_MAX if inodes are not counted */
@@ -21,12 +24,22 @@ struct disk_reserve {
 /* Names the data directory (borrowed) and the disk_reserve_bytes setting, and releases the files if
  * the disk is full, because starting needs space. */
 void disk_reserve_open(const char *data, uint64_t setting);
+/* For a process other than the server, which never changes the files. `reported` is the server's
+ * disk_reserve_capture_floor, or 0 to assume the automatic reserve. */
+void disk_reserve_attach(const char *data, uint64_t reported);
 /* Allocates the files if there is room. Call it about once a second, with the directory locked. */
 void disk_reserve_tick(void);
 /* Call before work that must succeed on a full disk. Removes the files if space is short. */
 void disk_reserve_release(void);
 
 void disk_reserve_read(struct disk_reserve *out);
+/* The free space at which capture stops. */
+uint64_t disk_reserve_capture_floor(void);
+/* The free space that all other work leaves. It is a margin higher, so that capture continues. */
+uint64_t disk_reserve_bulk_floor(void);
+/* ERR_NO_SPACE if `dir` is on the data's file system, and writing `bytes` there would leave less
+ * than that, or too few inodes. `job` is the subject of the message, such as "the backup". */
+int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e) MUST_CHECK;
 /* Whether writers must leave the embedded engine alone. */
 bool disk_reserve_reached(void);
 /* The size of the engine's largest table, which bounds what a deletion rewrites at a time. */

@@ -17,6 +17,7 @@
 #include "files/package/delivery.h"
 #include "history/journal/seal/seal.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/delivered.h"
@@ -465,6 +466,7 @@ static void put_disk(struct buf *b)
     jw_uint(b, "free_bytes", metric_get(METRIC_DISK_FREE));
     jw_uint(b, "size_bytes", metric_get(METRIC_DISK_SIZE));
     jw_uint(b, "engine_bytes", metric_get(METRIC_ENGINE_BYTES));
+    jw_uint(b, "reserve_bytes", disk_reserve_capture_floor());
     jw_end_object(b);
 }
 

@@ -8,6 +8,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "store/disk_reserve.h"
 #include "term/output.h"
 
 struct download {
@@ -229,7 +230,7 @@ static int fetch_engine(struct download *d, const char *dir, const char *tree, s
 {
     struct backup_about listed;
     int r = backup_each_listed(d->snapshot.list, &listed, add_size, d, e);
-    uint64_t bytes = d->wanted_bytes, free_bytes = 0;
+    uint64_t bytes = d->wanted_bytes;
 
     r = r != 0 ? r : backup_join(d->tree, dir, tree, e);
     if (r != 0) {
@@ -240,10 +241,9 @@ static int fetch_engine(struct download *d, const char *dir, const char *tree, s
     if (r < 0) {
         return err_os(e, r, "create", d->tree);
     }
-    if (os_free_space(dir, &free_bytes) == 0 && free_bytes < bytes + BACKUP_SPARE_BYTES) {
-        return err_set(e, ERR_NO_SPACE,
-                       "downloading the backup's events needs %llu MiB of free space in %.180s",
-                       (unsigned long long)((bytes + BACKUP_SPARE_BYTES) >> 20) + 1, dir);
+    r = disk_reserve_check(dir, bytes, "downloading the backup's events", e);
+    if (r != 0) {
+        return r;
     }
     progress_start(&d->progress, "download", PROGRESS_BYTES, bytes);
     r = backup_each_listed(d->snapshot.list, &listed, fetch_entry, d, e);

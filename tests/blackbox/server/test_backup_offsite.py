@@ -22,7 +22,7 @@ pytestmark = pytest.mark.no_engine
 DAY_MS = 86_400_000
 BLOCK = 256 * 1024
 IMPAIRED = {("backup_impaired", "offsite")}
-DISK_MIB = 288  # for small_disk; a run leaves 256 MiB free
+DISK_MIB = 288  # for small_disk
 
 
 def run(*args, code=0, **kw):
@@ -449,9 +449,10 @@ def test_a_nearly_full_disk_fails_the_run_but_not_the_server(make_server, remote
     append(server, "first")
     remote.backup(server.data)
     append(server, "second")
-    leave(256 << 20)
-    assert "less than 256 MiB free" in remote.fails(server.data)
-    assert free() > (256 << 20) - 65536 and ("backup_failing", "offsite") in problems(server)
+    reserve = server.get("/api/v1/status", unix=True).json["disk"]["reserve_bytes"] + (1 << 20)
+    leave(reserve)
+    assert "must stay free for capture" in remote.fails(server.data)
+    assert free() > reserve - 65536 and ("backup_failing", "offsite") in problems(server)
     append(server, "third")
     leave(0)
     assert "the status will not show this failure" in remote.fails(server.data)

@@ -1,0 +1,12 @@
+/* server_reserve: gives a command the disk reserve of the server whose disk it writes to. */
+#ifndef BACKUP_SERVER_RESERVE_H
+#define BACKUP_SERVER_RESERVE_H
+
+#include "client/client.h"
+
+/* Calls disk_reserve_attach with the figure in a status response, or 0 if it has none. */
+void server_reserve_from_status(const char *data, struct slice status);
+/* Requests that status first. Does nothing unless a server runs on `data`. */
+void server_reserve_request(const char *data, const struct client_target *server);
+
+#endif
