@@ -164,7 +164,7 @@ static void after_work(void *ctx, struct http_request *carrier)
     (void)carrier;
     if (e.code != 0) {
         finish(call, e.code, &e);
-    } else if (call->op->write == NULL && !replicates) {
+    } else if (call->skips_write || (call->op->write == NULL && !replicates)) {
         run_reply(call);
     } else if (call->m->store == NULL) {
         finish(call, err_set(&e, ERR_NOT_FOUND, "the event queue is not available"), &e);

@@ -59,6 +59,7 @@ struct call {
     struct buf *details; /* and here those of an error, such as current_revision */
     struct buf scratch;  /* for the handler; freed with the call */
     unsigned status;
+    bool skips_write; /* set by prepare if this request has nothing to store */
     /* The rest belongs to the dispatcher. */
     struct call_result result;
     struct buf error_members;

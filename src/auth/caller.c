@@ -41,6 +41,17 @@ bool auth_service_key(struct store *store, struct slice token, struct caller *ou
     return true;
 }
 
+bool auth_service_key_by_id(struct store *store, int64_t project, int64_t id, struct caller *out)
+{
+    const struct key *key = control_key_by_id(store_control(store), project, id);
+    bool found = key != NULL && key->kind == KEY_SERVICE;
+
+    if (found) {
+        *out = caller_of(store, key);
+    }
+    return found;
+}
+
 /* 0 if the grant does not apply. An administrator's grant includes all others. */
 static int rank_grant(const struct key *grant, unsigned token_scopes, const struct project *project,
                       unsigned needed)
@@ -129,7 +140,10 @@ int auth_caller(struct store *store, const struct http_request *req, struct call
         return auth_bearer_caller(store, req, out, e);
     }
     *out = (struct caller){0};
-    if (!session_of_request(req, &signed_in) || !auth_is_current(store, &signed_in)) {
+    if (session_of_request(store, req, &signed_in, e) != 0) {
+        return ERR_INTERNAL_ERROR;
+    }
+    if (signed_in.session == 0 || !auth_is_current(store, &signed_in)) {
         return err_set(e, ERR_UNAUTHORIZED, "the session has ended; sign in again");
     }
     *out = signed_in;

@@ -1,4 +1,5 @@
-/* caller: who sent a request, and which rights they have. Event loop only; nothing blocks.
+/* caller: who sent a request, and which rights they have. Event loop only. Only a remembered
+ * console session needs a read from SQLite.
  *
  * Every kind of credential is resolved by auth_caller and checked again by auth_is_current. */
 #ifndef AUTH_CALLER_H
@@ -15,6 +16,7 @@ struct caller {
     int64_t project;  /* PROJECT_NONE unless the credential belongs to a project */
     unsigned scopes;  /* including implied ones */
     uint64_t session; /* the console session that stands for the credential, or 0 */
+    bool remembered;  /* `session` is a row of console_sessions, and not in memory */
     char project_name[PROJECT_NAME_MAX + 1];
     char name[KEY_NAME_MAX + 1];
     /* Zero without an OAuth access token. With one, the kind is CALLER_KEY and the members above
@@ -28,7 +30,8 @@ struct caller {
 };
 
 /* Returns 0, or an error and an anonymous caller: ERR_UNAUTHORIZED, another error of oauth_verify,
- * or ERR_FORBIDDEN for a subject without grants. store is NULL until it is open. */
+ * ERR_FORBIDDEN for a subject without grants, or an error of session_find_remembered. store is NULL
+ * until it is open. */
 int auth_caller(struct store *store, const struct http_request *req, struct caller *out,
                 struct err *e) MUST_CHECK;
 /* The same, but ignores console sessions. */
@@ -43,6 +46,8 @@ bool auth_allows(struct store *store, const struct caller *caller, const struct 
                  unsigned scopes);
 /* False, with *out unchanged, unless the token is a valid service key. */
 bool auth_service_key(struct store *store, struct slice token, struct caller *out);
+/* The same by ID, but also for a revoked key: check the result with auth_is_current. */
+bool auth_service_key_by_id(struct store *store, int64_t project, int64_t id, struct caller *out);
 /* False once the caller's credential has been revoked or has expired. */
 bool auth_is_current(struct store *store, const struct caller *caller);
 /* Requires one of the scopes in a project, which is NULL if it does not exist. Returns 0,

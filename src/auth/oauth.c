@@ -103,7 +103,7 @@ int oauth_start(const struct oauth_options *o, struct err *e)
         return err_set(e, ERR_USAGE,
                        "oauth_mcp_scopes has an unknown scope (a prefix needs oauth_scope_prefix); "
                        "there are %s",
-                       scopes_text(SCOPES_ALL, ", ", names));
+                       scopes_text(SCOPES_ALL, ",", names));
     }
     if (strcmp(api.audience, mcp.audience) == 0 &&
         (o->audience_api[0] == '\0' || o->audience_mcp[0] == '\0')) {

@@ -3,6 +3,7 @@
 
 #include "base/hash.h"
 #include "os/os.h"
+#include "store/projects/console_sessions.h"
 
 struct entry {
     uint8_t hash[SHA256_LEN];
@@ -128,4 +129,34 @@ void session_end(uint64_t id)
             sessions[i] = (struct entry){0};
         }
     }
+}
+
+int session_remember(struct store *store, const struct caller *caller, struct session_secrets *out,
+                     struct err *e)
+{
+    struct console_session session = {.project = caller->project, .key = caller->id};
+
+    if (make_secret(out->cookie, e) != 0 || make_secret(out->csrf, e) != 0) {
+        return ERR_INTERNAL_ERROR;
+    }
+    hash_pair(slice_cstr(out->cookie), slice_cstr(out->csrf), session.hash);
+    return console_session_add(store_db(store), &session, (int64_t)os_clock_real_ms(), e);
+}
+
+int session_find_remembered(struct store *store, struct slice cookie, struct slice csrf,
+                            struct caller *out, struct err *e)
+{
+    struct console_session session = {0};
+    struct err cause = {0}; /* it may name files, and the caller is not yet known */
+
+    hash_pair(cookie, csrf, session.hash);
+    if (console_session_find(store_db(store), &session, (int64_t)os_clock_real_ms(), &cause) != 0) {
+        return err_set(e, ERR_INTERNAL_ERROR, "cannot read the stored console sessions (%s)",
+                       err_name(cause.code));
+    }
+    if (session.id != 0 && auth_service_key_by_id(store, session.project, session.key, out)) {
+        out->session = (uint64_t)session.id;
+        out->remembered = true;
+    }
+    return 0;
 }

@@ -5,6 +5,7 @@
 #include "auth/origin.h"
 #include "auth/session.h"
 #include "os/os.h"
+#include "store/projects/console_sessions.h"
 
 #define CSRF_HEADER "x-tallyman-csrf"
 #define PREFIX_SIZE 40
@@ -45,7 +46,8 @@ bool session_is_same_origin(const struct http_request *req)
            slice_eq(origin, slice_cstr(origin_get()));
 }
 
-bool session_of_request(const struct http_request *req, struct caller *out)
+int session_of_request(struct store *store, const struct http_request *req, struct caller *out,
+                       struct err *e)
 {
     struct slice csrf, header, cookie;
     char name[PREFIX_SIZE];
@@ -53,28 +55,37 @@ bool session_of_request(const struct http_request *req, struct caller *out)
     bool needs_origin = (http_method(req) & (HTTP_GET | HTTP_HEAD)) == 0 ||
                         http_header(req, "origin", &header, NULL);
 
+    *out = (struct caller){0};
     if (origin_get() == NULL || !http_header(req, CSRF_HEADER, &csrf, NULL) ||
         (needs_origin && !session_is_same_origin(req))) {
-        return false;
+        return 0;
     }
     struct slice prefix = slice_cstr(cookie_prefix(name));
     for (unsigned i = 0, tried = 0; http_header_at(req, "cookie", i, &header); i++) {
         while (tried < COOKIES_TRIED_MAX && cookie_next(&header, prefix, &cookie)) {
-            if (session_find(cookie, csrf, os_clock_mono_ns(), out)) {
-                return true;
+            int r = 0;
+
+            if (!session_find(cookie, csrf, os_clock_mono_ns(), out) && store != NULL) {
+                r = session_find_remembered(store, cookie, csrf, out, e);
+            }
+            if (r != 0 || out->session != 0) {
+                return r;
             }
             tried++;
         }
     }
-    return false;
+    return 0;
 }
 
-void session_set_cookie(struct http_request *req, const char *value)
+void session_set_cookie(struct http_request *req, const char *value, bool remembered)
 {
-    char name[PREFIX_SIZE], header[256];
+    char name[PREFIX_SIZE], header[256], max_age[24] = "";
 
+    if (remembered || value[0] == '\0') {
+        (void)snprintf(max_age, sizeof max_age, "; Max-Age=%d",
+                       remembered ? CONSOLE_SESSION_SECONDS : 0);
+    }
     (void)snprintf(header, sizeof header, "%s%s; HttpOnly; SameSite=Strict; Path=/%s%s",
-                   cookie_prefix(name), value, is_https() ? "; Secure" : "",
-                   value[0] == '\0' ? "; Max-Age=0" : "");
+                   cookie_prefix(name), value, is_https() ? "; Secure" : "", max_age);
     http_add_header(req, "Set-Cookie", slice_cstr(header));
 }

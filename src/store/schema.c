@@ -15,6 +15,7 @@
 #include "store/mutations/suppression.h"
 #include "store/mutations/user_erasure.h"
 #include "store/projects/chosen_columns.h"
+#include "store/projects/console_sessions.h"
 #include "store/projects/cookieless.h"
 #include "store/projects/enrichment.h"
 #include "store/projects/event_retention.h"
@@ -161,7 +162,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_TIME_ZONES,
                                                   SCHEMA_DELIVERED,
                                                   removal_bounds,
-                                                  kept_reports};
+                                                  kept_reports,
+                                                  SCHEMA_CONSOLE_SESSIONS};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

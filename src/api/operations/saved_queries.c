@@ -214,7 +214,8 @@ static int run_report(struct call *call, struct err *e)
     return r != 0 ? r : call->op->prepare(call, e);
 }
 
-#define QUERIES_PATH PROJECT_PATH "/saved-queries"
+#define SCOPES_SAVING (SCOPE_REPORTS_WRITE | SCOPE_PROJECT_MANAGE)
+#define QUERIES_PATH  PROJECT_PATH "/saved-queries"
 #define NAME_FIELD(place) \
     FIELD(TEXT, "name", "Its name", .max = SAVED_QUERY_NAME_BYTES, .operand = true, .in = (place))
 #define SUMMARY_FIELDS \
@@ -245,7 +246,7 @@ const struct operation saved_queries_operations[] = {
      .output = FIELDS(SUMMARY_FIELDS, FIELD(TEXT, "sql", "The statement")), .work = get_query},
     {.id = "save-query", .summary = "Save an SQL statement under a name",
      .method = HTTP_POST, .path = QUERIES_PATH, .status = 200, .command = "saved-query save",
-     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_WRITE,
+     .access = ACCESS_PROJECT, .scopes = SCOPES_SAVING, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT, .body_bytes_max = 512u << 10,
      .input = FIELDS(NAME_FIELD(IN_BODY),
                      FIELD(TEXT, "sql", "The statement", .max = SAVED_QUERY_SQL_BYTES,
@@ -254,7 +255,7 @@ const struct operation saved_queries_operations[] = {
      .output = summary, .write = save_query},
     {.id = "delete-saved-query", .summary = "Delete a saved query",
      .method = HTTP_DELETE, .path = QUERIES_PATH, .status = 204, .command = "saved-query delete",
-     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_DESTRUCTIVE,
+     .access = ACCESS_PROJECT, .scopes = SCOPES_SAVING, .effect = EFFECT_DESTRUCTIVE,
      .input = FIELDS(NAME_FIELD(IN_QUERY)), .write = delete_query},
     {.id = "list-saved-reports", .summary = "List a project's saved reports",
      .method = HTTP_GET, .path = REPORTS_PATH, .status = 200, .command = "saved-report list",
@@ -271,7 +272,7 @@ const struct operation saved_queries_operations[] = {
      .prepare = run_report},
     {.id = "save-report", .summary = "Save a traffic, trend, funnel or retention report",
      .method = HTTP_POST, .path = REPORTS_PATH, .status = 200, .command = "saved-report save",
-     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_WRITE,
+     .access = ACCESS_PROJECT, .scopes = SCOPES_SAVING, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT,
      .input = FIELDS(NAME_FIELD(IN_BODY), KIND_FIELD,
                      FIELD(OBJECT, "request", "The body of get-KIND, as in {\"days\":7}"),
@@ -282,7 +283,7 @@ const struct operation saved_queries_operations[] = {
      .prepare = check_report, .work = check_report_zone, .write = save_query},
     {.id = "delete-saved-report", .summary = "Delete a saved report",
      .method = HTTP_DELETE, .path = REPORTS_PATH, .status = 204, .command = "saved-report delete",
-     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_DESTRUCTIVE,
+     .access = ACCESS_PROJECT, .scopes = SCOPES_SAVING, .effect = EFFECT_DESTRUCTIVE,
      .input = FIELDS(NAME_FIELD(IN_QUERY)), .write = delete_query},
     // clang-format on
     {0}};

@@ -6,6 +6,7 @@
 #include "api/api.h"
 #include "auth/origin.h"
 #include "os/os.h"
+#include "store/projects/console_sessions.h"
 
 #define SESSION_PATH "/api/v1/session"
 #define NO_ORIGIN                                                                                 \
@@ -31,12 +32,21 @@ static int create_link(struct call *call, struct err *e)
     return 0;
 }
 
+static bool wants_remembering(const struct call *call)
+{
+    return call_input(call, "remember")->number != 0;
+}
+
 static int identify(struct call *call, struct caller *out, struct err *e)
 {
     const struct input *code = call_input(call, "code"), *key = call_input(call, "key");
 
     if (code->given == key->given) {
         return err_set(e, ERR_INVALID_REQUEST, "give either code or key");
+    }
+    if (code->given && wants_remembering(call)) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "remember needs a key, so that revoking the key can end the session");
     }
     if (key->given && !auth_service_key(call->m->store, key->text, out)) {
         return err_set(e, ERR_UNAUTHORIZED,
@@ -56,11 +66,9 @@ static int identify(struct call *call, struct caller *out, struct err *e)
     return 0;
 }
 
-static int sign_in(struct call *call, struct err *e)
+/* The credential in the body becomes the caller. A session in memory needs no working store. */
+static int check_sign_in(struct call *call, struct err *e)
 {
-    struct session_secrets secrets;
-    struct caller caller;
-
     if (origin_get() == NULL) {
         return err_set(e, ERR_CONFLICT, NO_ORIGIN);
     }
@@ -69,12 +77,30 @@ static int sign_in(struct call *call, struct err *e)
                        "sign in at %s/console/, or set public_url to the address you use",
                        origin_get());
     }
-    if (identify(call, &caller, e) != 0 ||
-        session_create(&caller, os_clock_mono_ns(), &secrets, e) != 0) {
+    call->skips_write = !wants_remembering(call);
+    return identify(call, &call->request.caller, e);
+}
+
+static int store_session(struct call *call, struct err *e)
+{
+    int64_t project = call->caller->project;
+
+    if (project != PROJECT_NONE && control_check_project(call->m->store, project, e) != 0) {
         return e->code;
     }
-    session_set_cookie(call->request.carrier, secrets.cookie);
-    jw_cstr(call->out, "csrf_token", secrets.csrf);
+    return session_remember(call->m->store, call->caller, call->state, e);
+}
+
+static int sign_in(struct call *call, struct err *e)
+{
+    struct session_secrets *secrets = call->state;
+    bool remembered = wants_remembering(call);
+
+    if (!remembered && session_create(call->caller, os_clock_mono_ns(), secrets, e) != 0) {
+        return e->code;
+    }
+    session_set_cookie(call->request.carrier, secrets->cookie, remembered);
+    jw_cstr(call->out, "csrf_token", secrets->csrf);
     return 0;
 }
 
@@ -100,13 +126,28 @@ static int show_caller(struct call *call, struct err *e)
     return 0;
 }
 
+static int check_sign_out(struct call *call, struct err *e)
+{
+    (void)e;
+    call->skips_write = !call->caller->remembered;
+    return 0;
+}
+
+static int remove_session(struct call *call, struct err *e)
+{
+    return console_session_remove(store_db(call->m->store), (int64_t)call->caller->session, e);
+}
+
 static int sign_out(struct call *call, struct err *e)
 {
     (void)e;
-    if (call->caller->session != 0) {
-        session_end(call->caller->session);
-        session_set_cookie(call->request.carrier, "");
+    if (call->caller->session == 0) {
+        return 0;
     }
+    if (!call->caller->remembered) {
+        session_end(call->caller->session);
+    }
+    session_set_cookie(call->request.carrier, "", false);
     return 0;
 }
 
@@ -121,11 +162,15 @@ const struct operation session_operations[] = {
      .reply = create_link},
     {.id = "create-session", .summary = "Sign in to the web console, from its own origin",
      .method = HTTP_POST, .path = SESSION_PATH, .status = 201, .body_bytes_max = 4096,
-     .access = ACCESS_PUBLIC, .effect = EFFECT_WRITE, .flags = OPERATION_NO_MCP,
+     .access = ACCESS_PUBLIC, .effect = EFFECT_WRITE,
+     .flags = OPERATION_NO_MCP | OPERATION_WITHOUT_STORE,
      .input = FIELDS(FIELD(TEXT, "code", "The fragment of a sign-in link", .optional = true),
-                     FIELD(TEXT, "key", "A service key, instead of a code", .optional = true)),
+                     FIELD(TEXT, "key", "A service key, instead of a code", .optional = true),
+                     FIELD(BOOL, "remember", "With a key: last 30 days, also across restarts",
+                           .optional = true)),
      .output = FIELDS(FIELD(TEXT, "csrf_token", "Send it as X-Tallyman-CSRF, with the cookie")),
-     .reply = sign_in},
+     .state_size = sizeof(struct session_secrets),
+     .prepare = check_sign_in, .write = store_session, .reply = sign_in},
     {.id = "get-session", .summary = "Show the caller's name and rights",
      .method = HTTP_GET, .path = SESSION_PATH, .status = 200, .flags = OPERATION_WITHOUT_STORE,
      .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_READ,
@@ -139,6 +184,7 @@ const struct operation session_operations[] = {
     {.id = "delete-session", .summary = "Sign out of the web console",
      .method = HTTP_DELETE, .path = SESSION_PATH, .status = 204,
      .access = ACCESS_FILTERED, .scopes = SCOPES_BUT_REPORTS, .effect = EFFECT_WRITE,
-     .flags = OPERATION_NO_MCP | OPERATION_WITHOUT_STORE, .reply = sign_out},
+     .flags = OPERATION_NO_MCP | OPERATION_WITHOUT_STORE,
+     .prepare = check_sign_out, .write = remove_session, .reply = sign_out},
     // clang-format on
     {0}};

@@ -1,5 +1,5 @@
 // What traffic, trends, funnels and retention share: the toolbar, the request and the notes around the result.
-import { can, isShared, report } from './api.js';
+import { can, canSave, isShared, report } from './api.js';
 import { button, empty, failure, link, loading, named } from './components.js';
 import { div, h, replace } from './dom.js';
 import { askFilter, filterAddition, filterChips, filterFields, filtersIn } from './filters.js';
@@ -180,7 +180,7 @@ export function analysis(signal, project, page) {
         button('Refresh', () => load(true)),
       ),
     );
-    if (can('project:manage'))
+    if (canSave())
       picker.append(
         named(
           'save',

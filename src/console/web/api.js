@@ -26,6 +26,8 @@ export const caller = { name: '', project: null, scopes: [] };
 /** Whether the caller has one of the scopes. @param {string[]} scopes */
 export const can = (...scopes) => scopes.some((scope) => caller.scopes.includes(scope));
 
+export const canSave = () => can('reports:write', 'project:manage');
+
 /** @param {string} project */
 export const projectPath = (project) => `/api/v1/projects/${encodeURIComponent(project)}`;
 
@@ -110,7 +112,7 @@ export async function listProjects(signal) {
   );
 }
 
-/** @param {{ code: string } | { key: string }} credential */
+/** @param {{ code: string } | { key: string, remember: boolean }} credential */
 export async function signIn(credential) {
   localStorage.setItem(TOKEN_KEY, (await post(SESSION, credential)).csrf_token);
 }

@@ -17,10 +17,16 @@ import { h } from './dom.js';
 import { pageOf, pagedTable } from './live.js';
 
 /** @type {Record<string, string>} */
-const KINDS = { service: 'Service key', capture: 'Capture token', segment: 'Segment write key' };
+const KINDS = {
+  service: 'Service key',
+  analyst: 'Analyst',
+  capture: 'Capture token',
+  segment: 'Segment write key',
+};
 const SCOPES = {
   'query:read': 'Run SQL queries',
   'reports:read': 'See only the reports',
+  'reports:write': 'Save reports and queries',
   'events:write': 'Send events',
   'events:read': 'See rejected and quarantined events',
   'events:edit': 'Retry, correct and delete events',
@@ -29,6 +35,8 @@ const SCOPES = {
   'artifacts:release': 'Release files',
   'project:manage': 'Manage keys and settings',
 };
+
+const ANALYST_SCOPES = ['events:read', 'query:read', 'reports:write', 'deliveries:read'];
 
 /** @param {string} path */
 function createKey(path) {
@@ -40,22 +48,33 @@ function createKey(path) {
       h('label', {}, h('input', { type: 'checkbox', name: 'scope', value }), text, code(value)),
     ),
   );
-  const kind = select(
-    Object.entries(KINDS),
-    'service',
-    (value) => (scopes.hidden = value !== 'service'),
+  const analystNote = h(
+    'p',
+    { hidden: true },
+    'An analyst reads reports, persons, events and file deliveries, runs SQL, and saves reports and queries. ',
+    'The scopes are ',
+    code(ANALYST_SCOPES.join(', ')),
+    '.',
   );
+  const kind = select(Object.entries(KINDS), 'service', (value) => {
+    scopes.hidden = value !== 'service';
+    analystNote.hidden = value !== 'analyst';
+  });
   /** @param {FormData} data */
   async function action(data) {
-    const secret = kind.value === 'service';
+    const analyst = kind.value === 'analyst';
+    const secret = analyst || kind.value === 'service';
+    const chosen = analyst ? ANALYST_SCOPES : data.getAll('scope');
     const { token } = await post(path, {
-      kind: kind.value,
+      kind: secret ? 'service' : kind.value,
       name: data.get('name'),
-      scopes: secret ? data.getAll('scope') : undefined,
+      scopes: secret ? chosen : undefined,
     });
     showDetails('Key created', [
       secret && h('p', {}, 'Copy it now. It is not shown again.'),
       codeBlock(token),
+      analyst &&
+        h('p', {}, 'Your colleague pastes it at ', code(`${location.origin}/console/`), '.'),
     ]);
   }
   ask(
@@ -63,11 +82,20 @@ function createKey(path) {
     field('Name', h('input', { name: 'name', required: true, autocapitalize: 'off' })),
     field('Kind', kind),
     scopes,
+    analystNote,
   );
 }
 
 /** @param {import('./api.js').Json} key */
 const isLink = ({ scopes }) => scopes.join() === 'reports:read';
+
+/** @param {import('./api.js').Json} key */
+function kindLabel(key) {
+  if (isLink(key)) return 'Shared link';
+  return KINDS[
+    key.scopes.toSorted().join() === ANALYST_SCOPES.toSorted().join() ? 'analyst' : key.kind
+  ];
+}
 
 /** @param {string} project */
 export function createLink(project) {
@@ -122,7 +150,7 @@ export function keysTab(signal, { id }) {
         pageOf((await api(path, { signal: current })).keys.reverse(), start),
       columns: [
         ['Name', (key) => key.name],
-        ['Kind', (key) => (isLink(key) ? 'Shared link' : KINDS[key.kind])],
+        ['Kind', kindLabel],
         ['Token or scopes', (key) => code(key.token ?? key.scopes.join(', '))],
         ['Created', (key) => time(key.created_at)],
         [

@@ -12,6 +12,7 @@ import {
 } from './api.js';
 import {
   button,
+  checkbox,
   codeBlock,
   empty,
   failure,
@@ -86,15 +87,20 @@ function showSignIn(reason) {
   leaveView();
   forgetChoices();
   caller.scopes = [];
-  const problem = div('', reason ? failure(reason) : null);
+  // The session may still be valid, as when the server was restarting.
+  const retry = localStorage.getItem(TOKEN_KEY) ? route : undefined;
+  const problem = div('', reason ? failure(reason, retry) : null);
   const key = h('input', {
     type: 'password',
     required: true,
     placeholder: 'tms_…',
     autocomplete: 'off',
   });
-  const submit = () =>
-    signIn({ key: key.value.trim() }).then(route, (error) => replace(problem, failure(error)));
+  /** @param {FormData} data */
+  const submit = (data) =>
+    signIn({ key: key.value.trim(), remember: data.has('remember') }).then(route, (error) =>
+      replace(problem, failure(error)),
+    );
   document.title = 'Sign in · Tallyman';
   replace(
     app,
@@ -110,6 +116,7 @@ function showSignIn(reason) {
         h('p', {}, 'Run this on the server, then open the link it prints:'),
         codeBlock('tallyman console'),
         field('Or paste a service key', key),
+        checkbox('Keep me signed in for 30 days', 'remember'),
         h('button', { class: 'primary' }, 'Sign in'),
       ),
     ),

@@ -1,5 +1,5 @@
 // The SQL editor, with the project's schema, catalog and example queries.
-import { api, can, listProjects, projectPath, quote, runSql } from './api.js';
+import { api, canSave, listProjects, projectPath, quote, runSql } from './api.js';
 import {
   button,
   card,
@@ -218,7 +218,7 @@ function workbench(signal, project) {
           div(
             'row',
             h('kbd', {}, 'Ctrl+Enter'),
-            can('project:manage') && save,
+            canSave() && save,
             h('button', { class: 'primary' }, 'Run'),
           ),
         ),

@@ -1,5 +1,5 @@
 // A project's saved queries, and the dialog that saves a report.
-import { api, can, post, projectPath } from './api.js';
+import { api, canSave, post, projectPath } from './api.js';
 import { button, card, checkbox, link, textField, toast } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
@@ -195,7 +195,7 @@ export const savedCard = (signal, project) =>
                 'div',
                 { class: 'entry', 'data-key': name },
                 link(name, withParams(`query/${project}`, { saved: name })),
-                can('project:manage') &&
+                canSave() &&
                   Object.assign(
                     button('×', () => deleteQuery(project, name), 'switch'),
                     { ariaLabel: `Delete ${name}` },

@@ -1,6 +1,6 @@
 // The page that shows a project's saved reports as charts.
 import { footnote, lastResult, rememberResult, sampleNote } from './analysis.js';
-import { api, can, report } from './api.js';
+import { api, canSave, report } from './api.js';
 import { SERIES_MAX } from './chart.js';
 import { button, empty, failure, link } from './components.js';
 import { ask } from './dialog.js';
@@ -82,7 +82,7 @@ function reportCard(signal, { id }, saved) {
       'header',
       {},
       h('h2', {}, link(name, `projects/${id}/${tab}?${params}`)),
-      can('project:manage') &&
+      canSave() &&
         Object.assign(button('Delete', remove, 'switch'), { ariaLabel: `Delete ${name}` }),
       div('muted', note.join(' · ')),
     ),

@@ -28,6 +28,7 @@
     X(ARTIFACTS_RELEASE, "artifacts:release") \
     X(PROJECTS_ADMIN, "projects:admin")       \
     X(PROJECT_MANAGE, "project:manage")       \
+    X(REPORTS_WRITE, "reports:write")         \
     X(DELIVERIES_READ, "deliveries:read")     \
     X(HISTORY_READ, "history:read")           \
     X(HISTORY_WRITE, "history:write")         \
@@ -52,7 +53,7 @@ enum scope {
 #define SCOPES_INSTANCE \
     (SCOPE_INSTANCE_ADMIN | SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE | SCOPE_METRICS_READ)
 #define SCOPES_CROSS_PROJECT (SCOPE_PROJECTS_ADMIN | SCOPE_ARTIFACTS_READ)
-#define SCOPES_TEXT_SIZE     256
+#define SCOPES_TEXT_SIZE     288
 /* Joins the names of the scopes in out, and returns out. */
 const char *scopes_text(unsigned scopes, const char *separator, char out[SCOPES_TEXT_SIZE]);
 const char *scope_name(enum scope_index i);

@@ -45,6 +45,7 @@ static const struct {
     {"event_retention", "project"},
     {"chosen_columns", "project, property"},
     {"saved_queries", "project, name, kind"},
+    {"console_sessions", "id"},
     {"deleted_exports", "id"},
     {"delivered_days", "project, day"},
     {"delivery_state", "project"},

@@ -9,6 +9,7 @@
 
 #include "os/os.h"
 #include "store/pipelines/pipelines.h"
+#include "store/projects/console_sessions.h"
 #include "store/replication/node_state.h"
 #include "store/restore/review.h"
 #include "store/sql.h"
@@ -44,6 +45,7 @@ static int mark_restored(struct sqlite3 *db, struct err *e)
         return r;
     }
     r = store_raise_counters(db, e);
+    r = r != 0 ? r : console_sessions_clear(db, version, e);
     r = r != 0 ? r : node_state_forget_position(db, e);
     r = r != 0 ? r : review_begin(db, version, e);
     return r != 0 ? r : db_exec(db, "PRAGMA wal_checkpoint(TRUNCATE)", e);

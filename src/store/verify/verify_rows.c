@@ -149,6 +149,12 @@ struct walk {
         "c",                            \
         "'time zone'") " FROM project_time_zones c WHERE project > ?1 ORDER BY project LIMIT ?3"
 
+/* An instance key's session has no project. */
+#define CONSOLE_SESSIONS                                                                         \
+    "SELECT c.id, 0, " NO_PROJECT("c",                                                           \
+                                  "'console session'") " FROM console_sessions c WHERE id > ?1 " \
+                                                       "AND project != 0 ORDER BY id LIMIT ?3"
+
 #define EXCLUSIONS                                                                          \
     "SELECT c.project, 0, " NO_PROJECT(                                                     \
         "c", "'exclusions'") ", iif(json_valid(rules), NULL, "                              \
@@ -244,6 +250,7 @@ static const struct walk walks[] = {
     {"report_exclusions", 23, INT32_MAX, 1, EXCLUSIONS, {K(PROJECT), K(PROJECT)}, 2},
     {"page_groups", 30, INT32_MAX, 1, PAGE_GROUPS, {K(PROJECT), K(PROJECT)}, 2},
     {"project_time_zones", 27, INT32_MAX, 1, TIME_ZONES, {K(PROJECT)}, 1},
+    {"console_sessions", 31, INT32_MAX, 1, CONSOLE_SESSIONS, {K(PROJECT)}, 1},
     {"shards", 24, INT32_MAX, 1, SHARDS, {K(NEXT_ID)}, 1},
     {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},

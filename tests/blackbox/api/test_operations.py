@@ -20,7 +20,7 @@ from contract import Contract
 from waiting import wait_for
 
 PROJECT_SCOPES = {"events:write", "events:read", "events:edit", "query:read", "artifacts:release", "project:manage",
-                  "deliveries:read", "artifacts:write", "reports:read"}
+                  "deliveries:read", "artifacts:write", "reports:read", "reports:write"}
 IMPLIED = {"projects:admin": {"project:manage", "deliveries:read"}, "artifacts:read": {"deliveries:read"}}
 SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write", "metrics:read"}
 

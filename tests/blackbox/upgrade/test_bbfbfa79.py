@@ -49,6 +49,7 @@ def check_work_finishes(site, released):
 
 
 def check_interface(server, released, later_scopes=()):
+    later_scopes = {*later_scopes, "reports:write"}
     assert_contains(support.metric_types(server), released["metrics"], "metrics")
     assert interface.breaking_changes(released["operations"], interface.operations(server), later_scopes) == []
     changes = {command: piped_output.difference(piped_output.run(server, command.format(**released)), output,

@@ -516,7 +516,7 @@ static void test_going_forward(void **state)
         "DROP TABLE chosen_columns; DROP TABLE saved_queries; DROP TABLE report_exclusions;"
         "DROP TABLE webhook_failures; DROP TABLE user_erasures; DROP TABLE user_erasure_ids;"
         "DROP TABLE erased_id_links; DROP TABLE erasure_filler; DROP TABLE suppressions;"
-        "DROP TABLE project_limits; DROP TABLE event_retention;"
+        "DROP TABLE project_limits; DROP TABLE event_retention; DROP TABLE console_sessions;"
         "DROP TABLE dead_letters; DROP TABLE events_held; DROP TABLE held_totals;"
         "DROP TABLE project_deletions; DROP TABLE receipts_pruned; DROP TABLE receipt_filter;"
         "DROP TABLE mutation_audit; DROP TABLE mutation_outbox; DROP TABLE shards;"

@@ -168,6 +168,8 @@ static const struct {
     {"INSERT INTO enriched_projects VALUES(9)", "enrichment: there is no project 9"},
     {"INSERT INTO shards VALUES(2, 'http://b', 0, 1)", "shard 2: it does not follow another"},
     {"INSERT INTO project_time_zones VALUES(9, 'UTC')", "time zone: there is no project 9"},
+    {"INSERT INTO console_sessions VALUES(1, 9, 1, x'00', 1)",
+     "console session: there is no project 9"},
     {"INSERT INTO page_groups VALUES(9, '[]')", "page groups: there is no project 9"},
     {"INSERT INTO page_groups VALUES(1, '[')", "page groups of project 1: not JSON"},
     {"INSERT INTO report_exclusions VALUES(9, '{}')", "exclusions: there is no project 9"},
