@@ -8,6 +8,7 @@
 #include "base/metrics.h"
 #include "files/package/backlog.h"
 #include "os/os.h"
+#include "pipeline/lag.h"
 #include "store/db.h"
 #include "store/paused.h"
 #include "store/pipelines/pipelines.h"
@@ -40,12 +41,12 @@ static bool sample_files(const char *data)
     return true;
 }
 
-static bool sample_pipelines(struct sqlite3 *db)
+static bool sample_pipelines(const struct pipelines *all, struct sqlite3 *db)
 {
     static const enum metric gauges[] = {METRIC_PIPELINES, METRIC_PIPELINES_HALTED,
                                          METRIC_PIPELINES_FAILING, METRIC_WEBHOOK_DEAD_LETTERS,
                                          METRIC_WEBHOOK_HELD_BYTES};
-    int64_t values[sizeof gauges / sizeof *gauges] = {0};
+    int64_t values[sizeof gauges / sizeof *gauges] = {0}, oldest_ms = 0;
     int r = sql_numbers(db,
                         "SELECT count(*), sum(paused NOT IN ('', '" PAUSED_BY_REQUEST "')),"
                         " sum(paused = '' AND error != ''), (SELECT count(*) FROM dead_letters),"
@@ -55,10 +56,14 @@ static bool sample_pipelines(struct sqlite3 *db)
     for (size_t i = 0; r == 0 && i < sizeof gauges / sizeof *gauges; i++) {
         metric_set(gauges[i], (uint64_t)values[i]);
     }
+    r = r != 0 ? r : lag_find_oldest(all, db, &oldest_ms, &(struct err){0});
+    if (r == 0) {
+        metric_set(METRIC_PIPELINE_LAG, age_seconds(oldest_ms));
+    }
     return r == 0;
 }
 
-static bool sample_events(const char *data)
+static bool sample_events(const struct manage *m)
 {
     static const char oldest[] =
         "SELECT ifnull(min(received_ms), 0) FROM events WHERE id IN"
@@ -66,9 +71,9 @@ static bool sample_events(const char *data)
     struct store_reader *reader = NULL;
     struct err e = {0};
     int64_t oldest_ms = 0;
-    bool ok = store_reader_open(data, &reader, &e) == 0 &&
+    bool ok = store_reader_open(m->data, &reader, &e) == 0 &&
               db_number(store_reader_db(reader), oldest, 0, &oldest_ms, &e) == 0 &&
-              sample_pipelines(store_reader_db(reader));
+              sample_pipelines(m->pipelines, store_reader_db(reader));
 
     store_reader_close(reader);
     if (ok) {
@@ -82,7 +87,7 @@ static void sample(void *ctx)
     const struct manage *m = ctx;
     struct paused paused;
     bool files_read = sample_files(m->data);
-    bool events_read = manage_has_queue(m) && sample_events(m->data);
+    bool events_read = manage_has_queue(m) && sample_events(m);
 
     if (manage_has_queue(m)) {
         checks_stored(m->data);

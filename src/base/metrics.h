@@ -179,6 +179,8 @@
       "Pipelines that were paused by a failure or a restore, and need an operator.")               \
     X(PIPELINES_FAILING, "tallyman_pipelines_failing", "gauge",                                    \
       "Running pipelines that cannot read their source or deliver to their destination.")          \
+    X(PIPELINE_LAG, "tallyman_pipeline_lag_seconds", "gauge",                                      \
+      "The largest lag_seconds of the webhooks and exports that are not paused, or 0.")            \
     X(WEBHOOK_DELIVERED, "tallyman_webhook_delivered_total", "counter",                            \
       "Items that webhook receivers accepted, including duplicates.")                              \
     X(WEBHOOK_DEAD_LETTERS, "tallyman_webhook_dead_letters", "gauge",                              \

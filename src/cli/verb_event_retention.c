@@ -3,8 +3,21 @@
 
 #include "cli/command.h"
 #include "os/os.h"
+#include "json/read.h"
 
 static int preview_code = EXIT_DONE;
+
+static void explain_pipelines(const struct command *c, struct slice ids, const char *kind,
+                              const char *effect)
+{
+    if (ids.len == 0) {
+        return;
+    }
+    struct json_iter it = json_iter_array(ids);
+    for (struct slice value, id; json_next_element(&it, &value) && json_string_raw(value, &id);) {
+        output_error(c->target.verb, "%s %.*s %s", kind, (int)id.len, id.ptr, effect);
+    }
+}
 
 static void explain_set(struct command *c, bool confirmed)
 {
@@ -34,6 +47,12 @@ static void explain_set(struct command *c, bool confirmed)
         if (warning.len > 0) {
             output_error(c->target.verb, "warning: %.*s", (int)warning.len, warning.ptr);
         }
+        explain_pipelines(
+            c, api_text(body, "waits_for_exports"), "export",
+            "has yet to write some of those days; they stay until it has, or is deleted");
+        explain_pipelines(
+            c, api_text(body, "webhooks_behind"), "warning: webhook",
+            "has yet to send some of those days, and the deletion does not wait for it");
     }
     client_answer_free(&response);
 }

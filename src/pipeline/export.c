@@ -2,7 +2,7 @@
  *
  *   close     after the window's end, commit the highest event id as its mark
  *   write     once all ids up to the mark are in ClickHouse, upload a file, read it back, commit it
- *   finish    when no rows are left, commit the manifest's bytes
+ *   finish    when no rows are left and none are lost (loss_check.h), commit the manifest's bytes
  *   publish   put the manifest unless one exists, read it back, and advance the cursor; or write
  *             the window again, if one of its events was corrected or deleted meanwhile
  *
@@ -13,6 +13,7 @@
 #include <stdio.h>
 
 #include "base/timefmt.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
 #include "json/writer.h"
@@ -111,9 +112,17 @@ static int write_next(struct export_step *x, struct buf *text, struct err *e)
         x->run->wait_ms = BARRIER_POLL_MS;
         return r;
     }
+    if (x->window.file_count == 0 && x->state->rollbacks != reconcile_rollbacks) {
+        x->state->rollbacks = reconcile_rollbacks;
+        x->state->counts.end_ms = 0;
+    }
     r = export_next_file(x, &file, e);
     r = r != 0 ? r : pipeline_check_current(x->run, e);
-    if (r == ERR_CHECKSUM_MISMATCH) {
+    if (r == 0 && x->state->rollbacks != reconcile_rollbacks) {
+        /* The rows may be from before a repair, and include deleted events. */
+        forget_files(&x->window);
+        r = commit(x, export_run_save, e);
+    } else if (r == ERR_CHECKSUM_MISMATCH) {
         r = start_again(x, e);
     } else if (r == 0 && file.rows > 0) {
         r = upload_file(x, &file, text, e);

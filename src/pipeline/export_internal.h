@@ -16,10 +16,22 @@ struct export_bucket {
     struct s3 *s3;
 };
 
+#define EXPORT_COUNTED_MAX 128
+
+/* The events of consecutive windows with one mark, counted before a check for losses. A window that
+ * yields as many rows needs no check of its own, so the windows of a backlog share one. */
+struct export_counts {
+    int64_t start_ms, end_ms; /* end_ms is 0 until the check has passed */
+    int64_t mark;
+    int64_t events[EXPORT_COUNTED_MAX];
+};
+
 /* Kept between steps, but not across a restart. */
 struct export_state {
     int64_t probed_version, verified_version;
-    int64_t file_rows; /* the most rows to try for the next file; 0: the default */
+    int64_t file_rows;  /* the most rows to try for the next file; 0: the default */
+    unsigned rollbacks; /* reconcile_rollbacks before the window's first file was read */
+    struct export_counts counts;
 };
 
 /* One step of one pipeline. */
@@ -51,7 +63,7 @@ int export_bucket_verify(const struct export_bucket *bucket, const char *key, co
 
 /* ---- export_rows.c ---- */
 /* Encodes and validates the rows after window.last_uuid that fit one file. The caller frees
- * out->bytes. ERR_ENGINE_UNAVAILABLE: a query failed or its result was incomplete.
+ * out->bytes. ERR_ENGINE_UNAVAILABLE: a query failed, or its result may be incomplete.
  * ERR_CHECKSUM_MISMATCH: the earlier files lack rows. */
 int export_next_file(struct export_step *x, struct export_file *out, struct err *e) MUST_CHECK;
 /* Whether ClickHouse has applied a mutation to the window that its files may lack. */

@@ -9,12 +9,14 @@
 #define ZLIB_CONST
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/param.h>
 #include <zlib.h>
 
 #include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
+#include "pipeline/loss_check.h"
 #include "pipeline/parquet.h"
 #include "json/read.h"
 
@@ -235,7 +237,55 @@ static int encode_range(struct reading *q, struct export_file *out, struct err *
     return 0;
 }
 
-int export_next_file(struct export_step *x, struct export_file *out, struct err *e)
+/* ---- lost events ---- */
+
+/* Returns the window's count from before the last check, or -1. */
+static int64_t counted_events(const struct export_step *x)
+{
+    const struct export_counts *counts = &x->state->counts;
+    const struct export_run *w = &x->window;
+
+    if (w->mark != counts->mark || w->start_ms < counts->start_ms || w->end_ms > counts->end_ms) {
+        return -1;
+    }
+    return counts->events[(w->start_ms - counts->start_ms) / x->bucket.settings.every_ms];
+}
+
+/* Counts this window and the following ones that will have its mark. All revisions of an event have
+ * its ID, so this needs no FINAL. A wrong count only costs the window a check of its own. */
+static int count_windows(struct reading *q, struct export_counts *out, struct err *e)
+{
+    const struct export_run *w = &q->x->window;
+    int64_t every_ms = q->x->bucket.settings.every_ms;
+    int64_t windows = MIN(MAX((w->marked_ms - w->start_ms) / every_ms, 1), EXPORT_COUNTED_MAX);
+
+    *out = (struct export_counts){
+        .start_ms = w->start_ms, .end_ms = w->start_ms + windows * every_ms, .mark = w->mark};
+    buf_printf(&q->script.sql,
+               "SELECT greatest(toUnixTimestamp64Milli(received_at) - %" PRId64 ", 0) DIV %" PRId64
+               " AS slot, groupBitmap(event_id) - groupBitmapIf(event_id, is_deleted = 1) AS n"
+               " FROM " TABLE_NAME " WHERE received_at >= " TIME " AND received_at < " TIME
+               " AND event_id <= %" PRId64 " AND (received_at >= " TIME " OR event_id > %" PRId64
+               ") AND project = %s GROUP BY slot SETTINGS max_threads = 1",
+               w->start_ms, every_ms, q->earliest_ms, out->end_ms, w->mark, w->start_ms,
+               w->previous_mark, PROJECT(q));
+    q->script.verbatim = false;
+    q->script.timeout_ms = SCRIPT_SLOW_MS;
+    (void)script_send(&q->script);
+    for (struct slice rest = buf_slice(&q->script.output), row; statement_next_row(&rest, &row);) {
+        int64_t slot = statement_number(row, "slot");
+
+        if (slot >= 0 && slot < windows) {
+            out->events[slot] = statement_number(row, "n");
+        }
+    }
+    return script_error(&q->script, "ClickHouse: ", e);
+}
+
+/* ---- one file ---- */
+
+static int read_file(struct export_step *x, struct export_file *out, struct export_counts *counts,
+                     struct err *e)
 {
     struct reading q = {.x = x, .sorted = scans_by_time(x->run->all->clickhouse)};
     char cursor[sizeof out->cursor], *by_time = cursor;
@@ -244,7 +294,6 @@ int export_next_file(struct export_step *x, struct export_file *out, struct err 
                    x->window.last_uuid.len != 0 ? x->window.last_uuid.ptr : "");
     q.at[false] = strsep(&by_time, " ");
     q.at[true] = by_time != NULL ? by_time : "";
-    *out = (struct export_file){0};
     if (x->run->all->clickhouse == NULL) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE,
                        "the engine is off and clickhouse_url is not set");
@@ -253,16 +302,39 @@ int export_next_file(struct export_step *x, struct export_file *out, struct err 
         atomic_fetch_sub(&readers, 1);
         (void)os_poll_in(-1, 20);
     }
-    int r = adoption_check_readable(x->run->all->clickhouse, x->run->db, x->run->row.project,
-                                    x->window.previous_mark, e);
-    r = r != 0 ? r : find_earliest(&q, e);
+    int r = find_earliest(&q, e);
     r = r != 0 ? r : measure_range(&q, out, e);
     if (r == 0 && out->rows > 0) {
         r = encode_range(&q, out, e);
     } else if (r == 0 && x->window.file_count > 0) {
         r = check_total(&q, e);
     }
+    if (r == 0 && counted_events(x) < 0) {
+        r = count_windows(&q, counts, e);
+    }
     script_end(&q.script);
     atomic_fetch_sub(&readers, 1);
+    return r;
+}
+
+int export_next_file(struct export_step *x, struct export_file *out, struct err *e)
+{
+    const struct export_run *w = &x->window;
+    const struct event_range range = {.project = x->run->row.project,
+                                      .from_ms = x->bucket.settings.start_ms,
+                                      .all_from_ms = w->start_ms,
+                                      .end_ms = w->end_ms,
+                                      .after_id = w->previous_mark,
+                                      .through_id = w->mark};
+    struct export_counts counts = x->state->counts;
+    int64_t counted = counted_events(x);
+    int r = loss_check_known(x->run->db, &range, e);
+
+    *out = (struct export_file){0};
+    r = r != 0 ? r : read_file(x, out, &counts, e);
+    if (r == 0 && (counted < 0 || (out->rows == 0 && w->rows != counted))) {
+        r = loss_check_now(x->run->db, &range, x->run->cancel, e);
+    }
+    x->state->counts = r == 0 ? counts : (struct export_counts){0};
     return r;
 }

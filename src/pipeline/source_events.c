@@ -9,9 +9,11 @@
 
 #include "base/problem.h"
 #include "events/clickhouse/event_parts.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "pipeline/event_item.h"
+#include "pipeline/loss_check.h"
 #include "store/pipelines/held.h"
 #include "store/projects/control.h"
 
@@ -144,10 +146,6 @@ static int query_remote(const struct page *page, int64_t *through, struct buf *r
     struct slice row = {0};
     size_t limit = REMOTE_ROWS_MAX, count = 0;
 
-    if (adoption_check_readable(s.target, page->db, page->pipeline->project, id_of(&page->after),
-                                e) != 0) {
-        return e->code;
-    }
     /* A result that is too large fails, so try again with fewer rows. */
     for (; limit > 0; limit /= 10) {
         script_recover(&s);
@@ -236,6 +234,40 @@ static int merge_remote(struct page *page, int64_t through, struct err *e)
     return r;
 }
 
+/* Completes the page from ClickHouse, unless that would pass lost events. */
+static int read_remote(struct page *page, int64_t through, struct err *e)
+{
+    struct event_range range = {.project = page->pipeline->project,
+                                .all_from_ms = INT64_MAX,
+                                .end_ms = INT64_MAX,
+                                .after_id = id_of(&page->after),
+                                .through_id = through};
+    unsigned rollbacks = reconcile_rollbacks;
+    int64_t deleted = 0;
+    int r = loss_check_known(page->db, &range, e);
+
+    r = r != 0 ? r : merge_remote(page, through, e);
+    if (r != 0 || (page->last_only && page->count == 1)) { /* the only item wanted is there */
+        return r;
+    }
+    range.through_id = id_of(&page->end);
+    r = loss_check_now(page->db, &range, page->cancel, e);
+    /* An erasure can finish while the check runs. */
+    if (r == 0) {
+        r = sql_numbers(page->db,
+                        "SELECT 1 FROM mutation_audit WHERE project = ?1 AND revision > ?2"
+                        " AND kind = 'deletion' AND event_id > ?3 AND event_id <= ?4 LIMIT 1",
+                        SQL_ARGS(SQL_INT(range.project), SQL_INT(page->revision),
+                                 SQL_INT(range.after_id), SQL_INT(range.through_id)),
+                        &deleted, e);
+    }
+    if (deleted != 0 || rollbacks != reconcile_rollbacks) {
+        page->postponed = true;
+        page->count = 0;
+    }
+    return r;
+}
+
 static int read_page(struct page *page, struct err *e)
 {
     int64_t through = page->through.text[0] != '\0' ? id_of(&page->through) : INT64_MAX;
@@ -249,7 +281,7 @@ static int read_page(struct page *page, struct err *e)
         return r;
     }
     if (r == 0 && !page->postponed) {
-        r = merge_remote(page, page->more ? id_of(&page->end) : through, e);
+        r = read_remote(page, page->more ? id_of(&page->end) : through, e);
     }
     atomic_fetch_sub(&remote_reads, 1);
     return r;

@@ -390,6 +390,7 @@ static int read_and_send(struct turn *t, struct err *e)
         return STOP;
     }
     t->scanned += page.scanned;
+    t->progress.from_clickhouse |= page.from_clickhouse;
     t->drained = r == 0 && page.count == 0 && !page.more && page.through.text[0] == '\0';
     if (t->drained && t->progress.failure.attempts != 0) { /* the item that failed was deleted */
         t->progress.failure = (struct webhook_failure){0};

@@ -8,6 +8,7 @@
 #include "files/package/delivery_reader.h"
 #include "files/package/kept_copies.h"
 #include "store/pipelines/pipelines.h"
+#include "store/pipelines/unsent.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/delivered.h"
 #include "store/sql.h"
@@ -87,7 +88,7 @@ static const struct check checks[] = {
      "SELECT name, error FROM project_deletions WHERE ?1 = '' AND finished_ms IS NULL"
      " AND error <> '' AND instr(error, '" DELETION_HELD "') <> 1"},
     {{"pipeline_failing", "A webhook or export cannot deliver",
-      "`tallyman pipeline show PROJECT ID` has the error. Fix the destination; delivery is "
+      "`tallyman pipeline show PROJECT ID` has the error. Fix its cause; delivery is "
       "retried.",
       false},
      QUEUE,
@@ -107,6 +108,30 @@ static const struct check checks[] = {
      QUEUE,
      SCOPES_PIPELINE_STATUS,
      PIPELINES("EXISTS(SELECT 1 FROM dead_letters WHERE pipeline = t.id)", "''")},
+    // clang-format off
+    {{"event_retention_held", "An event retention is waiting for an export",
+      "Let the export finish; `tallyman pipeline show PROJECT ID` says what delays it. Or run "
+      "`tallyman pipeline delete PROJECT ID`, and the events are deleted without being exported.",
+      false},
+     QUEUE,
+     SCOPES_PIPELINE_STATUS,
+     "SELECT p.name, group_concat(printf('export %s has yet to write the events from %s on',"
+     " t.name, date(" EXPORT_FIRST_DAY " * 86400, 'unixepoch')), '; ')"
+     OF_PROJECTS("(SELECT * FROM event_retention CROSS JOIN pipelines USING (project))")
+     " AND t.kind = 's3' AND days > 0 AND " EXPORT_FIRST_DAY " < unixepoch() / 86400 - days"
+     " GROUP BY p.name"},
+    {{"webhook_events_expired", "Events expired before a webhook could send or replay them",
+      "If the receiver needs them, lengthen the retention, recover them from a backup and replay "
+      "them. This warning ends a day after the webhook has passed them.",
+      false},
+     QUEUE,
+     SCOPES_PIPELINE_STATUS,
+     "SELECT p.name, group_concat(detail, '; ')"
+     OF_PROJECTS("(SELECT project, printf('webhook %s may miss events that were received %s', name, "
+                 DAYS_IN_WORDS ") AS detail FROM (" EXPIRED_WEBHOOK_DAYS ")"
+                 " JOIN pipelines ON id = pipeline GROUP BY id)")
+     " GROUP BY p.name"},
+    // clang-format on
     {{"files_parked", "Files are parked, and are not retried",
       "Fix the cause that `tallyman park list` shows for each, then run `tallyman park retry "
       "--all`.",
@@ -235,6 +260,12 @@ static void visit_raised(void *ctx, const struct problem *p)
 {
     const struct visit *v = ctx;
 
+    /* A stored check can have the same code, and has been listed according to its own scopes. */
+    for (const struct check *c = checks; c < checks + CHECKS; c++) {
+        if (p->kind == &c->kind) {
+            return;
+        }
+    }
     for (size_t i = 0; i < sizeof raised_elsewhere / sizeof *raised_elsewhere; i++) {
         if ((raised_elsewhere[i].scopes & v->scopes) != 0 &&
             slice_starts(slice_cstr(p->kind->code), slice_cstr(raised_elsewhere[i].code_prefix))) {

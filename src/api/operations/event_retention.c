@@ -25,7 +25,7 @@ static const char *state_of(const struct call *call, const struct event_retentio
     if (retention->project == 0) {
         return "off";
     }
-    if (retention->hold != RETENTION_NOT_HELD) {
+    if (retention->hold != RETENTION_NOT_HELD || retention->awaits_export) {
         return "held";
     }
     paused_read(call->m->data, &paused);
@@ -33,6 +33,31 @@ static const char *state_of(const struct call *call, const struct event_retentio
         return "paused";
     }
     return retention->deleting_ms != 0 ? "deleting" : "active";
+}
+
+static int add_pipeline(void *list, struct sqlite3_stmt *row, struct err *e)
+{
+    (void)e;
+    jw_text(list, NULL, db_column(row, 0));
+    return 0;
+}
+
+/* Lists the pipelines of a kind that need events from before the cutoff, unless there are none. */
+static int put_pipelines(struct call *call, const char *field, const char *kind, int64_t cutoff_ms,
+                         struct err *e)
+{
+    size_t before = call->out->len;
+
+    jw_array(call->out, field);
+    size_t empty = call->out->len;
+    int r = event_retention_each_pipeline(store_db(call->m->store), call->project, cutoff_ms, kind,
+                                          add_pipeline, call->out, e);
+    if (call->out->len == empty) {
+        call->out->len = before;
+    } else {
+        jw_end_array(call->out);
+    }
+    return r;
 }
 
 static int show(struct call *call, struct err *e)
@@ -93,7 +118,6 @@ static int put_preview(struct call *call, struct err *e)
 {
     const struct preview *p = call->state;
 
-    (void)e;
     jw_uint(call->out, "events", (uint64_t)p->events);
     jw_time(call->out, "received_before", p->cutoff_ms);
     if (p->foreign_rows != 0) {
@@ -101,7 +125,8 @@ static int put_preview(struct call *call, struct err *e)
                 "ClickHouse has rows with this project ID from another server, or from after a "
                 "restored backup; the retention applies to them too");
     }
-    return 0;
+    int r = put_pipelines(call, "waits_for_exports", "s3", p->cutoff_ms, e);
+    return r != 0 ? r : put_pipelines(call, "webhooks_behind", "webhook", p->cutoff_ms, e);
 }
 
 static int set(struct call *call, struct err *e)
@@ -143,10 +168,14 @@ static int report_cleared(struct call *call, struct err *e)
 #define STATE_FIELDS                                                   \
     FIELD(INT, "days", "Days that events are kept; 0 is permanently"), \
         FIELD(TEXT, "state", "off, active, deleting, paused or held")
-#define PREVIEW_FIELDS                                                             \
-    FIELD(INT, "events", "Delivered events that expire now"),                      \
-        FIELD(TIME, "received_before", "Events received before this time expire"), \
-        FIELD(TEXT, "warning", "Present if another server may own some of them", .optional = true)
+#define PREVIEW_FIELDS                                                                  \
+    FIELD(INT, "events", "Delivered events that expire now"),                           \
+        FIELD(TIME, "received_before", "Events received before this time expire"),      \
+        FIELD(TEXT, "warning", "Present if another server may own some of them",        \
+              .optional = true),                                                        \
+        FIELD(TEXTS, "waits_for_exports", "Exports that must write some of them first", \
+              .optional = true),                                                        \
+        FIELD(TEXTS, "webhooks_behind", "Webhooks that may miss some of them", .optional = true)
 
 const struct operation event_retention_operations[] = {
     // clang-format off

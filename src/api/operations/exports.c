@@ -163,12 +163,9 @@ static int resume_export(struct call *call, struct err *e)
                    e);
 }
 
-/* The lag counts from the end of the oldest unpublished window. */
-static int describe_export(struct call *call, bool thorough, struct pipeline_progress *out,
-                           struct err *e)
+static int describe_export(struct call *call, bool thorough, struct err *e)
 {
     struct pipeline_call *c = call->state;
-    struct export_settings settings;
     struct export_run run = {0};
     struct arena arena = {0};
     const char *obstacle = NULL;
@@ -176,15 +173,10 @@ static int describe_export(struct call *call, bool thorough, struct pipeline_pro
     if (!thorough) {
         return 0;
     }
-    int r = export_settings_read(c->row.settings, &settings, e);
-    r = r != 0 ? r : export_run_latest(c->db, c->row.id, &arena, &run, e);
+    int r = export_run_latest(c->db, c->row.id, &arena, &run, e);
     if (r == 0 && run.pipeline != 0 && run.published_ms == 0) {
-        out->oldest_ms = run.end_ms;
         r = export_run_obstacle(c->db, call->project, &run, &obstacle, e);
-    } else {
-        out->oldest_ms = (run.pipeline != 0 ? run.end_ms : settings.start_ms) + settings.every_ms;
     }
-    out->catching_up = out->oldest_ms + settings.every_ms < (int64_t)os_clock_real_ms();
     jw_cstr(call->out, "waiting_for", obstacle);
     arena_free(&arena);
     return r;

@@ -3,6 +3,7 @@
 
 #include "base/hash.h"
 #include "os/os.h"
+#include "pipeline/lag.h"
 #include "pipeline/source.h"
 #include "store/paused.h"
 
@@ -154,7 +155,10 @@ static int describe(struct call *call, int64_t id, bool thorough, struct err *e)
     }
     jw_cstr(call->out, "creator", p->creator);
     jw_time(call->out, "created_at", p->created_ms);
-    r = handlers_of(p->kind)->describe(call, thorough, &progress, e);
+    r = handlers_of(p->kind)->describe(call, thorough, e);
+    if (thorough) {
+        progress = lag_of(call->m->pipelines, c->db, p);
+    }
     put_state(call, p, &progress);
     return r;
 }

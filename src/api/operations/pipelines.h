@@ -20,18 +20,13 @@ struct pipeline_call {
     const char *start;       /* for the kind's before_create */
 };
 
-struct pipeline_progress {
-    bool catching_up;
-    int64_t oldest_ms; /* when the oldest unsent data arrived; 0: there is none; -1: unknown */
-};
-
 struct pipeline_handlers {
     const char *const *inputs;   /* of create and update that this kind takes; ends with NULL */
     operation_fn *before_create; /* optional; in the work phase */
     /* In the write phase. They change the call's row, which is then saved. */
     operation_fn *create, *update, *resume;
     /* Appends the kind's status members. It may block only if `thorough`. */
-    int (*describe)(struct call *call, bool thorough, struct pipeline_progress *out, struct err *e);
+    int (*describe)(struct call *call, bool thorough, struct err *e);
 };
 extern const struct pipeline_handlers webhook_handlers, export_handlers;
 

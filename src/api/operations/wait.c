@@ -68,6 +68,7 @@ struct wait {
     bool marked, ready, drained, done, expired, blocked, lost;
     int64_t marks[BACKLOGS], counts[BACKLOGS];
     uint64_t begun[JOB_COUNT];       /* steps, when the backlogs were drained */
+    unsigned rollbacks;              /* reconcile_rollbacks at that time */
     char engine[WORKER_ERROR_BYTES]; /* why it is not ready */
     char loss[LOSS_DETAIL_BYTES];
     struct err failure;
@@ -147,6 +148,7 @@ static int check(struct call *call, struct sqlite3 *db, struct err *e)
         return MIN(left, 0);
     }
     if (!w->drained) {
+        w->rollbacks = reconcile_rollbacks;
         reconcile_soon(RECONCILE_CHANGES);
     }
     w->done = true;
@@ -159,7 +161,9 @@ static int check(struct call *call, struct sqlite3 *db, struct err *e)
         }
         w->done = w->done && !is_awaited(w, id, &job);
     }
-    w->drained = true;
+    /* Jobs that had their step before the check found a rollback may have work again. */
+    w->drained = !w->done || w->rollbacks == reconcile_rollbacks;
+    w->done = w->done && w->drained;
     /* Those steps may have added to a backlog. */
     left = w->done ? count_backlogs(w, db, e) : 0;
     w->done = w->done && left == 0;

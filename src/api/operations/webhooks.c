@@ -249,19 +249,13 @@ static void put_blocked(struct buf *b, const struct pipeline *p, const struct we
     jw_end_array(b);
 }
 
-static int describe_webhook(struct call *call, bool thorough, struct pipeline_progress *out,
-                            struct err *e)
+static int describe_webhook(struct call *call, bool thorough, struct err *e)
 {
     struct pipeline_call *c = call->state;
     struct webhook webhook;
     int r = webhook_load(c->db, c->row.id, &webhook, e);
-    struct page page = {.all = call->m->pipelines,
-                        .db = c->db,
-                        .pipeline = &c->row,
-                        .after = webhook.cursors[LANE_LIVE].after,
-                        .items_max = 1,
-                        .peek = true};
 
+    (void)thorough;
     jw_uint(call->out, "delivered", (uint64_t)webhook.delivered);
     jw_uint(call->out, "dead_letters", (uint64_t)webhook.dead_letters);
     put_blocked(call->out, &c->row, &webhook);
@@ -270,16 +264,6 @@ static int describe_webhook(struct call *call, bool thorough, struct pipeline_pr
         put_range(call->out, &webhook.cursors[LANE_REPLAY]);
         jw_end_object(call->out);
     }
-    if (r == 0 && thorough && page_read(&page, e) == 0) {
-        /* Where the next item is out of reach, the last one that was sent gives an upper bound. */
-        bool estimate = page.from_clickhouse || (page.count == 0 && page.more);
-
-        out->catching_up = page.from_clickhouse;
-        out->oldest_ms = estimate         ? webhook.cursor_ms
-                         : page.count > 0 ? page_item(&page, 0)->time_ms
-                                          : 0;
-    }
-    page_free(&page);
     return r;
 }
 

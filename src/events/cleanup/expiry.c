@@ -6,14 +6,16 @@
 #include "base/problem.h"
 #include "events/cleanup/cleanup.h"
 #include "events/cleanup/deleter.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/schema/events_schema.h"
 #include "events/table/sessions/session_table.h"
 #include "os/os.h"
 #include "store/projects/control.h"
 #include "store/projects/event_retention.h"
 
-#define CHECK_NS (3600 * NS_PER_S)
-#define WAIT_MS  1000u
+#define CHECK_NS       (3600 * NS_PER_S)
+#define WAIT_MS        1000u
+#define EXPORT_POLL_MS 5000u
 /* On a tiered table every deletion copies all parts, so they are a week apart. */
 #define TIERED_STEP_DAYS 7
 
@@ -31,14 +33,16 @@ static const struct problem_kind stalled = {
 
 struct expiry {
     uint64_t due_ns, clock_ns;
-    uint32_t held_crc; /* of the projects that are reported as held */
+    uint32_t held_crc;   /* of the projects that are reported as held */
+    uint32_t behind_crc; /* of those with events that were left for an export */
+    unsigned rollbacks;  /* reconcile_rollbacks when a round last became due */
 };
 
 struct pass {
     struct job *job;
     struct expiry *expiry;
     bool any, any_active, any_deleting, report_held;
-    uint32_t held_crc;
+    uint32_t held_crc, behind_crc;
 };
 
 static int finish_job(void *expired, struct store *s, struct err *e)
@@ -89,6 +93,9 @@ static void survey_project(void *ctx, const struct event_retention *retention)
     if (retention->hold == RETENTION_NOT_HELD) {
         p->any_active = true;
         p->any_deleting = p->any_deleting || retention->deleting_ms > 0;
+        if (retention->awaits_export || retention->is_partial) {
+            p->behind_crc = crc32c(p->behind_crc, &retention->project, sizeof retention->project);
+        }
         return;
     }
     (void)snprintf(name, sizeof name, "%.*s", (int)retention->name.len, retention->name.ptr);
@@ -140,14 +147,20 @@ static int begin_job(void *job, struct store *s, struct err *e)
     return event_retention_begin(s, ((struct job *)job)->env->tiered ? TIERED_STEP_DAYS : 1, e);
 }
 
-/* The check is hourly, because a late delivery or a recovery can bring expired events back. */
+/* Rounds are hourly, because a late delivery can bring expired events. One is also due when an
+ * export has caught up, or ClickHouse has gone back. It follows any deletion in progress. */
 static int expire(struct pass *p, struct err *e)
 {
     const struct script *s = p->job->clickhouse;
     struct expiry *x = p->expiry;
     int r = 0;
 
-    if (p->any_active && os_clock_mono_ns() >= x->due_ns) {
+    if (x->behind_crc != p->behind_crc || x->rollbacks != reconcile_rollbacks) {
+        x->behind_crc = p->behind_crc;
+        x->rollbacks = reconcile_rollbacks;
+        x->due_ns = 0;
+    }
+    if (p->any_active && !p->any_deleting && os_clock_mono_ns() >= x->due_ns) {
         r = worker_commit(p->job->worker, begin_job, p->job, e);
         x->due_ns = r != 0 ? 0 : os_clock_mono_ns() + CHECK_NS;
     }
@@ -156,6 +169,12 @@ static int expire(struct pass *p, struct err *e)
         problem_clear(&stalled, NULL);
     } else if (r < 0 && r != ERR_NOT_READY && !s->unreachable && s->hold == HOLD_NONE) {
         problem_raise(&stalled, "", "%s", e->text); /* delivery reports an outage */
+    }
+    if (r == 0 && p->any_deleting) {
+        return JOB_AGAIN;
+    }
+    if (r == 0 && p->behind_crc != 0) {
+        p->job->next_ms = EXPORT_POLL_MS;
     }
     return r;
 }

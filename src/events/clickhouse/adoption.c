@@ -6,9 +6,9 @@
 
 #include "events/clickhouse/clickhouse.h"
 #include "os/file.h"
-#include "store/queue/delivered.h"
 #include "store/replication/node_state.h"
 #include "store/restore/review.h"
+#include "store/sql.h"
 
 int adoption_open(const struct clickhouse_options *target, struct sqlite3 *db, struct err *e)
 {
@@ -32,29 +32,6 @@ int adoption_open(const struct clickhouse_options *target, struct sqlite3 *db, s
     a->takes_first = os_is_missing(data, IDENTITY_FILE) && (found[REQUESTS] == 0 || restored);
     a->moved = clickhouse_was_elsewhere(data, target->url, target->database);
     return r;
-}
-
-int adoption_check_readable(const struct clickhouse_options *target, struct sqlite3 *db,
-                            int64_t project, int64_t after_id, struct err *e)
-{
-    int64_t doubtful = 0;
-
-    if (target == NULL || target->adoption == NULL) {
-        return 0;
-    }
-    int r = sql_numbers(
-        db,
-        "SELECT 1 FROM delivered_days WHERE project = ?1"
-        " AND ifnull((SELECT abs(value) <> ?3 FROM meta WHERE name = 'compared_table'), ?4)"
-        " UNION ALL SELECT 1 FROM " LOST_DAYS " AND missing > 0 AND NOT " DAY_HAS_EXPIRED
-        " AND ?2 < min(lost_through, (SELECT value FROM meta WHERE name = 'moved_after')) LIMIT 1",
-        SQL_ARGS(SQL_INT(project), SQL_INT(after_id), SQL_INT(clickhouse_location_hash(target)),
-                 SQL_INT(target->adoption->moved)),
-        &doubtful, e);
-    return r != 0 || doubtful == 0 ? r
-                                   : err_set(e, ERR_ENGINE_UNAVAILABLE,
-                                             "the ClickHouse table has changed, and may lack "
-                                             "events; see `tallyman status`");
 }
 
 uint64_t adopted_key(struct slice identity, const char *location)

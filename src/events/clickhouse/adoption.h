@@ -22,10 +22,6 @@ struct clickhouse_options;
 /* Fills target->adoption. */
 int adoption_open(const struct clickhouse_options *target, struct sqlite3 *db,
                   struct err *e) MUST_CHECK;
-/* For pipelines, which read an event once. ERR_ENGINE_UNAVAILABLE if the project's events after
- * this ID may have been left in another database, so that they would be skipped. */
-int adoption_check_readable(const struct clickhouse_options *target, struct sqlite3 *db,
-                            int64_t project, int64_t after_id, struct err *e) MUST_CHECK;
 
 #define ADOPTED_HEADING "adopted"
 #define ADOPTED_MAX     128

@@ -259,6 +259,7 @@ static int save_cell(struct page *page, struct store *s, int offset, struct err 
     }
     if (change.events > 0) {
         change.events = adopt_surplus(page, c, change.events);
+        p->expired_returned |= c->has_expired && change.events > 0;
     }
     const struct sql_arg project = SQL_INT(page->project[page->saved]), day = SQL_INT(change.day);
     int r = sql_numbers(store_db(s),

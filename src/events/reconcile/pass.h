@@ -43,10 +43,11 @@ struct pass {
     unsigned copy_deletions;           /* duplicates_deletions at that time */
 
     /* What this pass has found or done. */
-    bool went_back;       /* something is missing */
-    bool resent;          /* it has queued deletions */
-    bool awaits_adoption; /* requests cover rows of a table that is not adopted */
-    bool keeps_projects;  /* rows of deleted projects wait for the operator */
+    bool went_back;        /* something is missing */
+    bool expired_returned; /* a day that a retention covers has gained events */
+    bool resent;           /* it has queued deletions */
+    bool awaits_adoption;  /* requests cover rows of a table that is not adopted */
+    bool keeps_projects;   /* rows of deleted projects wait for the operator */
     struct {
         bool known;
         int64_t first_day;

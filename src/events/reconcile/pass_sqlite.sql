@@ -29,12 +29,11 @@ SELECT (SELECT value FROM meta WHERE name = 'clickhouse_started'),
   EXISTS(SELECT 1 FROM delivered_days WHERE suspect > {{checked}} AND suspect = {{needs review}})
 
 -- ?4 says that ClickHouse may have gone back. A persons_target of 0 has all persons sent again. ?5 says that
--- the table has changed, and ?6 that it is adopted.
+-- the table is adopted.
 -- name: save the position
 REPLACE INTO meta(name, value)
 SELECT name, 0 FROM meta WHERE name = 'persons_target' AND ?4
-UNION ALL SELECT 'moved_after', value - 1 FROM meta WHERE name = 'next_event_id' AND ?5
-UNION ALL SELECT 'adopted_location', ?3 WHERE ?6
+UNION ALL SELECT 'adopted_location', ?3 WHERE ?5
 UNION ALL VALUES('clickhouse_started', ?1), ('direct_deletion', ?2), ('compared_table', ?3)
 
 -- Back from another table, the events that are still missing are those that were delivered there.

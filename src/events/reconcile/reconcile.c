@@ -163,8 +163,7 @@ static int save_position(struct pass *p, int64_t table, bool rollback, bool is_f
                    p->started_s > p->before.started_s + 1 || is_first)) {
         r = pass_commit(p, "{{save the position}}",
                         SQL_ARGS(SQL_INT(p->started_s), SQL_INT(deletion), SQL_INT(table),
-                                 SQL_INT(rollback), SQL_INT(p->moved),
-                                 SQL_INT(p->adopted && !p->is_drill)),
+                                 SQL_INT(rollback), SQL_INT(p->adopted && !p->is_drill)),
                         e);
         job_wake(JOB_PERSONS);
     }
@@ -191,7 +190,10 @@ static int run_pass(struct pass *p, struct schedule *schedule, struct err *e)
         session_table_suspect(target->query_table); /* it may still have the lost events */
     }
     bool rollback = p->went_back || (p->restarted && !target->embedded);
-    reconcile_rollbacks += rollback;
+    if (rollback || p->expired_returned) {
+        reconcile_rollbacks++;
+        job_wake(JOB_RETENTION);
+    }
     r = r != 0 ? r : save_position(p, table, rollback, !schedule->searched, e);
     r = r != 0 ? r : repairs_search(p, e);
     if (r != 0) {

@@ -6,6 +6,7 @@
 
 #include "base/problem.h"
 #include "os/os.h"
+#include "store/pipelines/unsent.h"
 
 struct position position_of(struct slice text)
 {
@@ -205,6 +206,25 @@ static int check_unmoved(struct sqlite3 *db, const struct webhook_progress *p, s
     return r != 0 || found != 0 ? r : err_set(e, ERR_GONE, "the webhook's position was changed");
 }
 
+/* Records the expired days that the cursor has passed, so that the status goes on listing them. */
+static int note_skipped_days(struct sqlite3 *db, const struct webhook_progress *p, struct err *e)
+{
+    // clang-format off
+    static const char record[] =
+        "REPLACE INTO meta SELECT printf('skipped_%d_%05d', w.id, day), unixepoch()"
+        " FROM pipelines w CROSS JOIN delivered_days d USING (project)"
+        " WHERE w.id = ?1 AND " DAY_HAS_IDS("0 + ?2", "0 + ?3") " AND " DAY_HAS_EXPIRED;
+    // clang-format on
+    int r =
+        sql_run(db, "DELETE FROM meta WHERE " IS_SKIPPED_DAY " AND NOT " SKIPPED_LATELY, NULL, e);
+
+    return r != 0 ? r
+                  : sql_run(db, record,
+                            SQL_ARGS(SQL_INT(p->pipeline), SQL_CSTR(p->saved.text),
+                                     SQL_CSTR(p->cursor.after.text)),
+                            e);
+}
+
 int webhook_save_progress(struct sqlite3 *db, const struct webhook_progress *p, struct err *e)
 {
     bool refused = p->refused.item != NULL;
@@ -226,6 +246,10 @@ int webhook_save_progress(struct sqlite3 *db, const struct webhook_progress *p, 
                      SQL_CSTR(p->refused.previous.text), SQL_CSTR(p->cursor.after.text),
                      SQL_INT(p->refused.status), SQL_INT((int64_t)os_clock_real_ms())),
             e);
+    }
+    bool found_letter = p->lane == LANE_RETRY && (p->delivered > 0 || refused);
+    if (r == 0 && p->from_clickhouse && !found_letter) {
+        r = note_skipped_days(db, p, e);
     }
     r = r != 0 ? r : save_failure(db, p, e);
     return r != 0 ? r : save_cursor(db, p, e);

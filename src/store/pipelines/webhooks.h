@@ -48,6 +48,7 @@ struct webhook_progress {
     struct webhook_cursor cursor;
     struct webhook_failure failure;
     int64_t cursor_ms, delivered;
+    bool from_clickhouse; /* so a retention may have deleted events that the cursor has passed */
     /* If `item` is set, the item at cursor.after becomes a dead letter. */
     struct {
         unsigned status;

@@ -4,7 +4,9 @@
  * committed before anything is deleted, so a restart finishes the same deletion.
  *
  * An event is no older than one with a lower ID, whatever the clock said when it was received. So
- * only a prefix of a project's event IDs expires. */
+ * only a prefix of a project's event IDs expires.
+ *
+ * A deletion and the prefix both end before the first day that an export has yet to write. */
 #ifndef STORE_EVENT_RETENTION_H
 #define STORE_EVENT_RETENTION_H
 
@@ -13,7 +15,7 @@
 #include "store/store.h"
 
 /* days is 0 after the retention was cleared. deleting_ms is the cutoff of the deletion in progress,
- * or 0. expired_ms is the latest cutoff that a deletion ever had. */
+ * or 0. expired_ms is the latest cutoff that was ever due, even if an export held it back. */
 #define SCHEMA_EVENT_RETENTION                                                         \
     "CREATE TABLE event_retention(project INTEGER PRIMARY KEY, days INTEGER NOT NULL," \
     " deleting_ms INTEGER NOT NULL, expired_ms INTEGER NOT NULL) STRICT;"
@@ -47,6 +49,8 @@ struct event_retention {
     struct slice name;
     int64_t days, deleting_ms;
     enum retention_hold hold; /* nothing is deleted meanwhile; setting the retention ends it */
+    bool awaits_export;       /* expired events stay until an export has written them */
+    bool is_partial;          /* the deletion in progress leaves such events out */
 };
 
 int64_t event_retention_cutoff(int64_t days);
@@ -64,6 +68,11 @@ int event_retention_put_expired(struct sqlite3 *db, int64_t project, struct buf 
 /* The end of the prefix that would expire if the retention were set to this cutoff now. */
 int event_retention_bound(struct sqlite3 *db, int64_t project, int64_t cutoff_ms, int64_t *below_id,
                           struct err *e) MUST_CHECK;
+/* Calls fn with the ID of each pipeline of this kind that has yet to send events from before the
+ * cutoff. */
+int event_retention_each_pipeline(struct sqlite3 *db, int64_t project, int64_t cutoff_ms,
+                                  const char *kind, sql_row_fn *fn, void *ctx,
+                                  struct err *e) MUST_CHECK;
 
 /* ---- inside a job ---- */
 

@@ -169,6 +169,8 @@ class Mistakes:
             self.send_misdated(project, "ahead")
             self.erase(project, user)
             project.wait_for_retention()
+            if seconds > 2 * DAY:  # The export would hold the retention too.
+                wait_for(lambda: "the clock" in str(problems(self.server)), lambda: problems(self.server))
             self.census.check()
         self.capture(project, project.model.users[user.name])
 
@@ -190,7 +192,7 @@ class Mistakes:
             project.call(f"{action}-pipeline", f"{project.path}/{action}", 200, {})
 
     def begin_absence(self):
-        """Pipelines send what ClickHouse has at the time, so they pause until the events are back."""
+        """Pipelines pause, because the server can take a detached part for the operator's own deletion."""
         self.check_alarms()
         self.switch_pipelines("pause")
 

@@ -1,5 +1,6 @@
 """The model test's projects: what each should hold, and the comparison with its tables, reports and destinations."""
 import contextlib
+import copy
 import dataclasses
 import json
 import re
@@ -31,6 +32,7 @@ class Model:
     gone: dict = dataclasses.field(default_factory=dict)  # erased UUID: the receiver's requests until then
     keys: dict = dataclasses.field(default_factory=dict)  # (ID, token): whether it is valid
     retention: int = 0  # days of a retention that stays set, and covers no event
+    has_deleted_export: bool = False
 
 
 class Project(Export, Persons):
@@ -54,7 +56,7 @@ class Project(Export, Persons):
         self.unmarked = set()  # UUIDs whose first version holds no marker
         self.misdated = set()  # UUIDs whose receipt times lie outside the exported windows
         self.erased_names = set()
-        self.needs_review = False  # it was restored, and its events are in an external ClickHouse
+        self.needs_review = False  # it was restored with a deleted export, or with an external ClickHouse
         self.add_key()
 
     def add_key(self):
@@ -127,6 +129,13 @@ class Project(Export, Persons):
 
         wait_for(finished)
 
+    def start_archive(self, start):
+        """Returns a client of a second export, with daily windows and a bucket of its own."""
+        archive = copy.copy(self)
+        archive.bucket = self.run.minio.bucket()
+        archive.create(bucket=archive.bucket.name, every="1d", start=start)
+        return archive
+
     def set_retention(self, days, expiring=0):
         assert self.call("set-event-retention", "event-retention", 200, {"days": days})["events"] == expiring
 
@@ -178,8 +187,7 @@ class Project(Export, Persons):
         cursor = ""
         while cursor <= until:
             cursor = self.wait_status(lambda status, last=cursor: (status["cursor"] or "") > last)["cursor"]
-        rows = [version(row) for manifest in self.manifests().values() for file in manifest["files"]
-                for row in self.read_file(manifest, file)]
+        rows = [version(row) for row in self.published()]
         keys = {row[0] for row in rows}
         assert len(keys - self.resent) == sum(row[0] not in self.resent for row in rows)
         assert set(rows) <= self.versions

@@ -19,7 +19,7 @@ from clickhouse_faults import Snapshot, lose_parts
 from conftest import batch, replay_all, tallyman, verify
 from contract import Contract
 from export_client import ENV, now, server_flags
-from model_census import Census, read_database
+from model_census import Census, read_database, stored
 from model_mistakes import OLD_DAYS, Mistakes
 from model_project import USERS, VIEW, Project, User, explained
 from mutation_client import TABLE, edit_database
@@ -214,20 +214,42 @@ class Run(Mistakes):
             self.send_old(found)
         return found, found.model.users[user.name]
 
+    def archive_and_trim(self, project, stalls):
+        """Sets a retention before an export has the old events. The export then writes them, or is given up."""
+        outage = {"bucket"} & self.down
+        self.down.add("bucket")
+        archive = project.start_archive(now(-OLD_DAYS - 1))
+        project.set_retention(OLD_DAYS - 2, len(project.old_events()))
+        project.wait_for_retention()
+        self.down.remove("bucket")
+        archive.resume()
+        if stalls:
+            archive.wait("waiting_for", "quarantined_events")
+            self.census.check(wait=True)
+        else:
+            assert archive.wait_to_reach(now(-OLD_DAYS))
+        assert archive.request("DELETE", archive.path).status == 204
+        project.model.has_deleted_export = True
+        missing = set(project.old_events()) - {row["uuid"] for row in archive.published()}
+        assert stalls or not missing, f"the archive of {project.name} lacks {sorted(missing)}"
+        self.down |= outage
+
     def expire(self, project, user):
         project, user = self.with_old_events(project, user)
         if self.unsorted:
             self.sort_by_time(project, user)
         self.deliver()
-        project.settle()  # Quarantined events may remain, so the server cannot settle.
+        quarantined = project.settle()["quarantined"]  # With those, the server cannot settle.
         # The constraint of the step `quarantine` keeps a table in UUID order.
         state = wait_for(lambda: {project.request("GET", "/api/v1/query-table").json["state"]} & {"ready", "off"})
-        expired = project.remove_events(lambda key, name, *_: name == "old")
-        project.set_retention(30, len(expired))
+        self.archive_and_trim(project, stalls=quarantined > 0)
+        project.remove_events(lambda key, name, *_: name == "old")
 
         def finished():
             self.server.cli("query-table", "verify", check=0 if "ready" in state else 1)
-            return project.call("get-event-retention", "event-retention", 200)["state"] == "active"
+            left = stored(self.sql, f"{TABLE} FINAL WHERE is_deleted = 0 AND project = '{project.name}' "
+                                    "AND event = 'old'")
+            return not left and project.call("get-event-retention", "event-retention", 200)["state"] == "active"
 
         wait_for(finished)
         self.server.cli("event-retention", "clear", project.name, check=0)
@@ -314,6 +336,7 @@ class Run(Mistakes):
         models, self.history, self.removed = copy.deepcopy(self.saved[1])
         for restored, model in zip(self.projects, models):
             restored.model = model
+            restored.needs_review = model.has_deleted_export
         for change in self.decisions if number else []:
             change()
         self.decisions = []
@@ -405,6 +428,22 @@ class Run(Mistakes):
 
     def logs(self):
         return self.server.log
+
+    def lose_unsent_events(self, project, user):
+        """The pipelines meet a loss that no command has looked for. The events then return with their IDs."""
+        def deliver():
+            self.capture(project, user)
+            self.server.settle()
+
+        self.settle()
+        self.begin_absence()
+        parts = lose_parts(self.clickhouse_servers() or [self], deliver, "DETACH")
+        self.switch_pipelines("resume")
+        project.wait_to_reach(now())
+        for server, part in parts:
+            server.sql(f"ALTER TABLE {TABLE} ATTACH PART '{part}'")
+        self.end_absence()
+        project.check_bucket(now())
 
     def lose_events(self, project, erased):
         """Only a mistake may have looked like a loss so far. A dropped part and a snapshot that is put back always do.

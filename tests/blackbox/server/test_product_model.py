@@ -54,7 +54,7 @@ def repeatable(request, seed):
 def play_in_order(run, steps):
     run.send_old(*run.projects)
     run.deliver()
-    for step in [*[Run.identify, Run.capture] * 4, *steps, Run.recover, Run.lose_events]:
+    for step in [*[Run.identify, Run.capture] * 4, *steps, Run.recover, Run.lose_unsent_events, Run.lose_events]:
         project = run.rng.choice(run.projects)
         user = project.model.users[run.rng.choice(USERS)]
         print(now(), step.__name__, project.name, user)
@@ -113,7 +113,7 @@ def test_a_cluster_agrees_with_the_model_through_takeovers(cluster_run):
     play(cluster_run, WRITES * 5 + IN_CLUSTER + [Run.crash] * 2)
 
 
-# Release 0.4.0 loses events in each of the following runs. They are left out when seeds are chosen or counted.
+# A release loses events in each of the following runs. They are left out when seeds are chosen or counted.
 fixed_run = pytest.mark.skipif(bool(os.environ.keys() & {"SEED", "NEW_SEEDS"}), reason="seeds were chosen")
 
 
@@ -126,6 +126,7 @@ fixed_run = pytest.mark.skipif(bool(os.environ.keys() & {"SEED", "NEW_SEEDS"}), 
     pytest.param(TIME_ORDER, [], id="snapshot-from-before-a-reassignment"),
     pytest.param(TIME_ORDER, [Run.set_clock_back, Run.check_engine, Run.crash, Run.check_engine],
                  id="retention-with-the-clock-behind"),
+    pytest.param(TIME_ORDER, [Run.expire], id="retention-before-an-export"),
     pytest.param(TIME_ORDER, [Run.set_clock_forward], id="retention-with-the-clock-ahead")])
 def test_a_mistake_deletes_no_event(seed, steps, make_server, workdir, minio):
     with contextlib.ExitStack() as stack:

@@ -12,6 +12,7 @@ from conftest import ROOT, tallyman
 from mutation_client import Client
 from waiting import wait_for
 
+WAITS_FOR_LOSS = "may lack events"  # in a pipeline's error
 ENV = {"TALLYMAN_EXPORT_SHORT_WINDOWS": "1"}
 
 
@@ -21,8 +22,9 @@ def server_flags(folder):
     return "--pipeline-key-file", key, "--pipeline-allow", "127.0.0.1:*"
 
 
-def now():
-    return datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+def now(days=0):
+    time = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days)
+    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 @functools.cache
@@ -77,6 +79,17 @@ class Export(Client):
         rows = [json.loads(line) for line in text.splitlines()]
         assert len(rows) == file["rows"] and list(rows[0]) == manifest["columns"]
         return rows
+
+    def published(self):
+        return [row for manifest in self.manifests().values() for file in manifest["files"]
+                for row in self.read_file(manifest, file)]
+
+    def wait_to_reach(self, time):
+        """Until the export has passed the time, or waits for lost events. Returns whether it has passed."""
+        def has_passed(status):
+            return (status["cursor"] or "") > time
+
+        return has_passed(self.wait_status(lambda each: has_passed(each) or WAITS_FOR_LOSS in (each["error"] or "")))
 
     def exported(self):
         """Waits for everything captured so far, checks the bucket, and returns the rows."""
