@@ -53,6 +53,13 @@ groups:
         annotations:
           summary: Files are overdue at their destination. Run tallyman deliveries.
 
+      - alert: TallymanPipelineDelayed
+        expr: tallyman_pipeline_lag_seconds > 3600 unless tallyman_sinks_paused == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A webhook or export is over an hour behind. Run tallyman pipeline list for each project.
+
       - alert: TallymanDelivererRestarting
         expr: increase(tallyman_deliverer_restarts_total[15m]) > 2
         labels: {severity: warning}

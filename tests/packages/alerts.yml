@@ -7,6 +7,8 @@ tests:
       - {series: 'tallyman_sinks_paused{instance="stuck"}', values: 0+0x30}
       - {series: 'tallyman_queue_oldest_age_seconds{instance="paused"}', values: 0+60x30}
       - {series: 'tallyman_sinks_paused{instance="paused"}', values: 1+0x30}
+      - {series: 'tallyman_pipeline_lag_seconds{instance="stuck"}', values: 3600+60x30}
+      - {series: 'tallyman_pipeline_lag_seconds{instance="paused"}', values: 3600+60x30}
       - {series: 'tallyman_problem{instance="broken",code="store_poisoned",critical="true"}', values: _x29 1 1}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m, exp_samples: []}
@@ -14,6 +16,7 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="TallymanEventsDelayed",instance="stuck"}', value: 1}
+          - {labels: '{alertname="TallymanPipelineDelayed",instance="stuck"}', value: 1}
           - {labels: '{alertname="TallymanCriticalProblem",instance="broken"}', value: 1}
   - name: a shrinking disk, a stopped engine and a listed problem alert, but a steady disk does not
     interval: 1m
