@@ -30,6 +30,17 @@ services:
     environment:
       CADDYFILE: |
         https://${TALLYMAN_HOST} {
+          # A page can wait for these scripts, so give up on them quickly.
+          @scripts path_regexp ^/(static|array)/.*[.]js$$
+          reverse_proxy @scripts tallyman:8080 {
+            lb_try_duration 2s
+            header_up -Forwarded
+            transport http {
+              dial_timeout 2s
+              response_header_timeout 2s
+              keepalive 60s
+            }
+          }
           # Caddy can retry only a body that it has read: here, a POST under 1 MB.
           @small {
             method POST

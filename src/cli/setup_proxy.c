@@ -134,6 +134,17 @@ int setup_plan_caddy(struct setup_section *section, const struct setup_site *sit
     }
     /* Caddy streams both ways and replaces X-Forwarded-* by default. */
     buf_printf(&section->wanted,
+               "\t# A page can wait for these scripts, so give up on them quickly.\n"
+               "\t@scripts path_regexp ^/(static|array)/.*[.]js$\n"
+               "\treverse_proxy @scripts %s {\n"
+               "\t\tlb_try_duration 2s\n"
+               "\t\theader_up -Forwarded\n"
+               "\t\ttransport http {\n"
+               "\t\t\tdial_timeout 2s\n"
+               "\t\t\tresponse_header_timeout 2s\n"
+               "\t\t\tkeepalive 60s\n"
+               "\t\t}\n"
+               "\t}\n"
                "\t# Caddy can retry only a body that it has read: here, a POST under 1 MB.\n"
                "\t@small {\n"
                "\t\tmethod POST\n"
@@ -151,7 +162,7 @@ int setup_plan_caddy(struct setup_section *section, const struct setup_site *sit
                "\t\t}\n"
                "\t}\n"
                "}\n",
-               site->upstream);
+               site->upstream, site->upstream);
     return r;
 }
 
@@ -193,8 +204,15 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
         "        proxy_request_buffering off;    # an interrupted upload keeps its progress\n"
         "        proxy_buffering off;            # replay and follow stream their responses\n"
         "        proxy_read_timeout 1h;          # verifying a large file takes time\n"
+        "\n"
+        "        # A page can wait for these scripts, so give up on them quickly.\n"
+        "        location ~ ^/(static|array)/.*[.]js$ {\n"
+        "            proxy_pass http://%s;\n"
+        "            proxy_connect_timeout 2s;\n"
+        "            proxy_read_timeout 2s;\n"
+        "        }\n"
         "    }\n"
         "}\n",
-        site->port, site->port, site->host, certificate, key, site->upstream);
+        site->port, site->port, site->host, certificate, key, site->upstream, site->upstream);
     return r;
 }

@@ -52,8 +52,8 @@ export async function startApp(world) {
   return { app, url, addSite }
 }
 
-export async function newVisitor(where, failures) {
-  const context = await (await launched()).newContext({ userAgent: USER_AGENT })
+export async function newVisitor(where, failures, options = {}) {
+  const context = await (await launched()).newContext({ userAgent: USER_AGENT, ...options })
   await context.addInitScript(NOT_AUTOMATED)
   const page = await context.newPage()
   page.setDefaultTimeout(120000)

@@ -19,7 +19,9 @@ import time
 
 from real_minio import Minio
 
-PAGE = pathlib.Path("/usr/share/doc/tallyman/docs/operations/production.md").read_text()
+MANUAL = pathlib.Path("/usr/share/doc/tallyman/docs")
+PAGE = (MANUAL / "operations/production.md").read_text()
+SNIPPET = re.search("```html\n(.*?)```", (MANUAL / "guides/capture.md").read_text(), re.S)[1]
 ELSEWHERE = pathlib.Path("elsewhere").resolve()
 CADDY_DATA = pathlib.Path("/var/lib/caddy/.local/share/caddy")
 AUTHORITY = CADDY_DATA / "pki/authorities/local"
@@ -75,8 +77,8 @@ def visit(token, event):
     site = pathlib.Path("/tmp/site")
     site.mkdir(exist_ok=True)
     # posthog-js ignores headless browsers by default.
-    snippet = blocks("Connect clients", "html")[0].replace("tmc_…", token).replace(
-        "></script>", """ data-config='{"opt_out_useragent_filter": true}'></script>""")
+    snippet = SNIPPET.replace("tmc_…", token).replace("'http://127.0.0.1:8080'",
+                                                      f"'{URL}', opt_out_useragent_filter: true")
     (site / "index.html").write_text(f"<!doctype html>{snippet}<script>posthog.capture('{event}')</script>")
     pin = sh(f"openssl x509 -in {AUTHORITY}/intermediate.crt -noout -pubkey | openssl pkey -pubin -outform der |"
              "openssl dgst -sha256 -binary | base64").strip()

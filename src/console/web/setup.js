@@ -10,25 +10,41 @@ const COOKIE_WARNING = '// This SDK has no cookieless mode: it stores a lasting 
 const COOKIELESS_NOTE =
   ' Cookieless mode is on, so the PostHog snippets store nothing in the browser.';
 
-/** Options of posthog-js, as JavaScript and as JSON. @typedef {[code: string, json: string]} Option */
-/** @type {Option} */
-const COOKIELESS = ["cookieless_mode: 'always'", '"cookieless_mode":"always"'];
-/** Not the default, because posthog-js then also counts a jump to an anchor as a view. @type {Option} */
-const HASH_ROUTES = [
-  'capture_pageview: { path: true, hash: true }',
-  '"capture_pageview":{"path":true,"hash":true}',
-];
+// Options of posthog-js.
+const COOKIELESS = "cookieless_mode: 'always'";
+/** Not the default, because posthog-js then also counts a jump to an anchor as a view. */
+const HASH_ROUTES = 'capture_pageview: { path: true, hash: true }';
 
-/** @param {string} token @param {string} host @param {Option[]} options @returns {Record<string, string>} */
+/** The arguments of `posthog.init`. @param {string} token @param {string} host @param {string[]} options */
+function initArguments(token, host, options) {
+  const all = [`api_host: '${host}'`, "defaults: '2025-05-24'", ...options];
+  return `'${token}', { ${all.join(', ')} }`;
+}
+
+/** @param {string} token @param {string} host @param {string[]} options @returns {Record<string, string>} */
 const snippets = (token, host, options) => ({
   'PostHog, browser': `import posthog from 'posthog-js';
 
-posthog.init('${token}', { api_host: '${host}', defaults: '2025-05-24'${options.map(([code]) => `, ${code}`).join('')} });
+posthog.init(${initArguments(token, host, options)});
 posthog.capture('signup', { plan: 'pro' });`,
-  'PostHog, HTML': `<script src="${host}/static/loader.js"
-  data-project-token="${token}"
-  data-api-host="${host}"
-  data-defaults="2025-05-24"${options.length ? `\n  data-config='{${options.map(([, json]) => json)}}'` : ''}></script>`,
+  // posthog-js expects an array of calls, with the arguments of `init` in its field `_i`.
+  'PostHog, HTML': `<script>
+  ((token, options) => {
+    if (window.posthog?.init) return;
+    // Record calls until posthog-js has loaded, which then replays them.
+    const isMethod = (name) => !/^(_|Symbol|then$|posthog$)/.test(String(name));
+    const recorder = (fields) => new Proxy(Object.assign([], fields), {
+      get: (calls, name) => name in calls || !isMethod(name)
+        ? calls[name] : (...args) => { calls.push([name, ...args]); },
+    });
+    window.posthog = recorder({ _i: [[token, options, 'posthog']], people: recorder() });
+    // A pending script would delay the page's load event, so wait for the server first.
+    const script = document.createElement('script');
+    script.src = options.api_host + '/static/array.js';
+    const load = () => document.head.append(script);
+    fetch(options.api_host + '/healthz', { mode: 'no-cors' }).then(load, load);
+  })(${initArguments(token, host, options)});
+</script>`,
   'PostHog, Node.js': `import { PostHog } from 'posthog-node';
 
 const posthog = new PostHog('${token}', { host: '${host}' });

@@ -10,7 +10,7 @@ from real_nginx import Nginx
 
 pytestmark = pytest.mark.no_engine
 PUBLIC = ("--public-url", "https://tally.example")
-MANUAL = re.search(r"    location / .*?    }\n", (ROOT / "examples/nginx.conf").read_text(), re.S)[0]
+MANUAL = re.search(r"    location / .*?\n    }\n", (ROOT / "examples/nginx.conf").read_text(), re.S)[0]
 BARE = "location / { proxy_pass http://127.0.0.1:8080; }"
 FORWARDED = {"X-Forwarded-For": "203.0.113.1"}
 EMPTY_BLAKE3 = b"blake3:af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262"

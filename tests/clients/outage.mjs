@@ -1,0 +1,168 @@
+// A site must keep working while its analytics server is stopped or hangs, directly and behind the sites of `setup`.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import fs from 'node:fs'
+import https from 'node:https'
+import { consoleSnippets, isUpload, printedSnippets, withAddress } from './printed.mjs'
+import { newVisitor, startApp } from './router_app.mjs'
+import { freePort, Process, TALLYMAN, Tallyman, until } from './server.mjs'
+import { standalone } from './standalone.mjs'
+
+// The proxies hold other requests for a minute or more, so a page that waits for one misses this limit.
+const PAGE_LIMIT_MS = 30000
+
+const isHtml = ({ code }) => code.startsWith('<')
+const guideSnippet = (url, token) => withAddress(printedSnippets().find(isHtml).code, url).replace('tmc_…', token)
+// Versions up to 0.5.0 printed this snippet, which blocks the page until the script loads or fails.
+const loaderSnippet = (url, token) => `<script src="${url}/static/loader.js"
+  data-project-token="${token}" data-api-host="${url}" data-defaults="2025-05-24"></script>`
+
+async function startServer(world, name) {
+  const server = new Tallyman(world.dir, name)
+  world.closing.push(() => server.stop())
+  await server.start()
+  return { server, token: await server.project('shop') }
+}
+
+// The kernel still accepts connections, as it does while systemd holds the socket.
+async function whileHanging(server, action) {
+  server.child.kill('SIGSTOP')
+  try {
+    return await action()
+  } finally {
+    server.child.kill('SIGCONT')
+  }
+}
+
+// Opens the page with an empty cache, and returns once its own script has rendered it and the browser has painted it.
+async function visit(url, waitUntil = 'load') {
+  const page = await newVisitor(url, [], { ignoreHTTPSErrors: true })
+  page.setDefaultTimeout(PAGE_LIMIT_MS)
+  await page.goto(url, { waitUntil })
+  await page.locator('h1').waitFor()
+  await page.waitForFunction("performance.getEntriesByName('first-contentful-paint').length > 0")
+  return page
+}
+
+const close = (page) => page.context().close()
+
+const stored = (server, event) => until(`${event} is stored`, async () => {
+  const rows = await server.query(`SELECT distinct_id, properties FROM events WHERE event = '${event}'`, 'shop')
+  return rows.length > 0 && rows
+}, 90, 500)
+
+standalone('outage: a page with any printed snippet paints and runs its scripts', async (world) => {
+  const { server, token } = await startServer(world, 'outage')
+  const tab = await newVisitor('console', [])
+  const printed = [...printedSnippets().filter((x) => !isUpload(x)), ...await consoleSnippets(tab, server, token)]
+  await close(tab)
+  const codes = new Set(printed.map(({ code }) => withAddress(code.trim(), server.url).replace(/tmc_…|\$token/g, token)))
+  const { url, addSite } = await startApp(world)
+  const sites = [...codes].map((code, number) => ({ code, root: `/${number}` }))
+  assert.equal(sites.filter(isHtml).length, 2, 'the guide and the console agree, and hash routes add one snippet')
+  for (const { root, code } of sites) await addSite(root, code, 'path')
+
+  async function visitAll() {
+    // A bundled posthog-js adds a script for its configuration, which delays the load event.
+    for (const site of sites) await close(await visit(`${url}${site.root}/`, isHtml(site) ? 'load' : 'domcontentloaded'))
+  }
+  await whileHanging(server, visitAll)
+  await server.stop()
+  await visitAll()
+}, { seconds: 400, pool: 'browser' })
+
+standalone('outage: calls right after the HTML snippet take effect once', async (world) => {
+  const { server, token } = await startServer(world, 'early')
+  const { url, addSite } = await startApp(world)
+  const snippet = guideSnippet(server.url, token)
+  await addSite('/refusing', `${snippet}<script>posthog.opt_out_capturing(); posthog.capture('early')</script>`, 'path')
+  // A second copy of the snippet must not discard the recorded calls.
+  await addSite('/shop', `${snippet}<script>
+    window.before = [posthog.__loaded, posthog.then, posthog.has_opted_out_capturing()]
+    posthog.identify('ann')
+    posthog.people.set({ name: 'Ann' })
+    posthog.register({ plan: 'pro' })
+    posthog.capture('early', { total: 3 })
+    posthog.push(function () { window.id = this.get_distinct_id() })
+  </script>${snippet}`, 'path')
+
+  const refusing = await visit(`${url}/refusing/`)
+  await refusing.waitForFunction('posthog.has_opted_out_capturing()')
+  const page = await visit(`${url}/shop/`)
+  const rows = await stored(server, 'early')
+  const { plan, total } = JSON.parse(rows[0].properties)
+  assert.deepEqual([rows.length, rows[0].distinct_id, plan, total], [1, 'ann', 'pro', 3])
+  assert.equal((await stored(server, '$pageview')).length, 1)
+  assert.match((await stored(server, '$set'))[0].properties, /"Ann"/)
+  assert.deepEqual(await page.evaluate('[...before, typeof id]'), [undefined, undefined, undefined, 'string'])
+  await Promise.all([refusing, page].map(close))
+  await server.stop()
+}, { seconds: 300, pool: 'browser' })
+
+// Each writes a configuration that keeps the site on loopback, and returns the command that runs it.
+const PROXIES = {
+  caddy(dir, site) {
+    const options = 'admin off\nauto_https disable_redirects\nskip_install_trust\ndefault_bind 127.0.0.1\ngrace_period 1s'
+    fs.writeFileSync(`${dir}/Caddyfile`, `{\n${options}\n}\n${site}`)
+    return ['caddy', 'run', '--adapter', 'caddyfile', '--config', `${dir}/Caddyfile`]
+  },
+  nginx(dir, site) {
+    const temp = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`)
+    fs.writeFileSync(`${dir}/nginx.conf`, `daemon off; master_process off; pid pid; error_log stderr; events {}
+      http { access_log off; ${temp.join(' ')}\n${site.replace(/listen (.*\n).*listen .*\n/, 'listen 127.0.0.1:$1')}}`)
+    return ['/usr/sbin/nginx', '-p', dir, '-c', 'nginx.conf']
+  },
+}
+
+async function startProxy(world, name, server) {
+  const dir = fs.mkdtempSync(`${world.dir}/${name}`)
+  const url = `https://127.0.0.1:${await freePort()}`
+  const run = (program, ...args) => execFileSync(program, args, { cwd: dir, stdio: 'pipe', timeout: 60000 })
+  run('openssl', 'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-subj', '/CN=test',
+    '-addext', 'subjectAltName=IP:127.0.0.1', '-out', 'cert.pem', '-keyout', 'key.pem')
+  fs.writeFileSync(`${dir}/tallyman.json`, JSON.stringify({ listen: new URL(server.url).host }))
+  run(TALLYMAN, 'setup', '--public-url', url, '--config', 'tallyman.json', '--proxy', name, '--proxy-config', 'site',
+    '--certificate', `${dir}/cert.pem`, '--certificate-key', `${dir}/key.pem`)
+
+  const command = PROXIES[name](dir, fs.readFileSync(`${dir}/site`, 'utf8'))
+  const proxy = new Process(`${dir}.log`)
+  world.closing.push(() => proxy.stop())
+  await proxy.launch('env', [`HOME=${dir}`, ...command], () => new Promise((resolve, reject) => {
+    const options = { ca: fs.readFileSync(`${dir}/cert.pem`), agent: false }
+    https.get(`${url}/readyz`, options, (res) => resolve(res.resume().statusCode === 200)).on('error', reject)
+  }))
+  return url
+}
+
+for (const name of Object.keys(PROXIES)) {
+  standalone(`outage: behind ${name}, scripts fail quickly and events wait`, async (world) => {
+    const { server, token } = await startServer(world, `behind-${name}`)
+    const host = await startProxy(world, name, server)
+    const { url, addSite } = await startApp(world)
+    await addSite('/loader', `${loaderSnippet(host, token)}<script>window.posthog?.capture('loader')</script>`, 'path')
+    await addSite('/guide', `${guideSnippet(host, token)}<script>posthog.capture('guide')</script>`, 'path')
+    await addSite('/bundled', `posthog.init('${token}', { api_host: '${host}' })`, 'path')
+    const open = await visit(`${url}/loader/`)
+    await stored(server, 'loader')
+
+    async function visitOthers() {
+      for (const root of ['loader', 'bundled']) await close(await visit(`${url}/${root}/`))
+    }
+    // Both pages' requests begin first, so they outlast the timeouts of the other pages' scripts.
+    const waiting = await whileHanging(server, async () => {
+      const body = JSON.stringify({ api_key: token, event: 'waited', distinct_id: 'u1' })
+      await open.evaluate(`void (window.sent = fetch('${host}/capture', { method: 'POST', body: '${body}' }))`)
+      const page = await visit(`${url}/guide/`)
+      await visitOthers()
+      return page
+    })
+    assert.equal(await open.evaluate('sent.then((response) => response.status)'), 200)
+    await stored(server, 'waited')
+    await stored(server, 'guide')
+    await Promise.all([open, waiting].map(close))
+
+    await server.stop()
+    await close(await visit(`${url}/guide/`))
+    await visitOthers()
+  }, { seconds: 400, pool: 'browser' })
+}
