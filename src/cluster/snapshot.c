@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "cluster/shared_log_sql.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define CHUNK_BYTES (4u << 20)
@@ -135,13 +136,14 @@ int snapshot_lock(struct shared_log *log, struct err *e)
 static int upload_chunks(struct shared_log *log, int fd, struct snapshot *s,
                          const atomic_bool *cancel, struct err *e)
 {
+    struct bulk reader = {0};
     char *chunk = malloc(CHUNK_BYTES);
     int r = chunk == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a snapshot") : 0;
     struct sha256 hash;
 
     sha256_start(&hash);
     while (r == 0 && (r = check_cancel(cancel, e)) == 0) {
-        int64_t size = os_pread_full(fd, chunk, CHUNK_BYTES, s->bytes);
+        int64_t size = bulk_read(&reader, fd, chunk, CHUNK_BYTES, s->bytes);
         if (size <= 0) {
             r = size < 0 ? err_os(e, (int)size, "read", "the snapshot") : 0;
             break;

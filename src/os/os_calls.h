@@ -6,7 +6,8 @@
  * os_epoll_wait, which returns 0 events instead). Short reads and writes are the caller's to see.
  *
  * OS_FILE_CALLS touch durable state: the model disk answers all of them. reserve (blocks ahead, the
- * size stays), write_back (starts, or with `wait` also awaits, the writing of dirty pages) and
+ * size stays), write_back (starts, or with `wait` also awaits, the writing of dirty pages),
+ * prefetch (starts reading pages into the cache, and does not wait for them) and
  * drop_range (gives cached pages up) are hints: nothing durable depends on them, and a caller takes
  * their failures for "not done"; but an EIO or ENOSPC of write_back says that pages were lost, and
  * is said once: a sync after it may return 0. poll_in waits until fd can be read: 1 ready, 0 time
@@ -80,6 +81,7 @@
     X(int, reserve, (int fd, uint64_t offset, uint64_t n), (fd, offset, n))                        \
     X(int, write_back, (int fd, uint64_t offset, uint64_t n, bool wait), (fd, offset, n, wait))    \
     X(int, drop_range, (int fd, uint64_t offset, uint64_t n), (fd, offset, n))                     \
+    X(int, prefetch, (int fd, uint64_t offset, uint64_t n), (fd, offset, n))                       \
     X(int, watch_dir, (const char *path), (path))                                                  \
     X(int, disk, (const char *path, struct os_disk *out), (path, out))                             \
     X(int, getpeername, (int fd, struct sockaddr *a, unsigned *len), (fd, a, len))                 \

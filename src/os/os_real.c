@@ -499,6 +499,18 @@ static int real_drop_range(int fd, uint64_t offset, uint64_t n)
     return -posix_fadvise(fd, (off_t)offset, (off_t)n, POSIX_FADV_DONTNEED);
 }
 
+static int real_prefetch(int fd, uint64_t offset, uint64_t n)
+{
+    const uint64_t step = 256 << 10; /* the kernel ignores what exceeds one request to the device */
+    int error = 0;
+
+    for (uint64_t done = 0; error == 0 && done < n; done += step) {
+        uint64_t length = n - done < step ? n - done : step;
+        error = posix_fadvise(fd, (off_t)(offset + done), (off_t)length, POSIX_FADV_WILLNEED);
+    }
+    return -error;
+}
+
 static int real_watch_dir(const char *path)
 {
     int fd = inotify_init1(IN_CLOEXEC | IN_NONBLOCK);

@@ -10,6 +10,7 @@
 #include <lz4.h>
 #include <zstd.h>
 
+#include "os/bulk.h"
 #include "os/file.h"
 #include "os/os.h"
 
@@ -206,10 +207,11 @@ static int compare_contents(const struct check *c, int fd, const struct part_fil
                             struct err *e)
 {
     char chunk[READ_BYTES];
+    struct bulk reader = {0};
     struct city128 hash = {0};
 
     for (uint64_t at = 0; at < file->size; at += READ_BYTES) {
-        int64_t got = os_pread_full(fd, chunk, sizeof chunk, at);
+        int64_t got = bulk_read(&reader, fd, chunk, sizeof chunk, at);
 
         if (got < 0) {
             return file_failure(e, got, file->name);

@@ -34,6 +34,7 @@
 #include "base/md5_thread.h"
 #include "files/package/manifest_metadata.h"
 #include "files/package/package_internal.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define WAY_OUT_SET "change the project (tallyman project set), then: tallyman park retry"
@@ -82,6 +83,8 @@ static int differs(const char *how, struct err *e)
 static int hash_pieces(struct package_job *job, int fd, const char *path, uint64_t size,
                        struct package_hashes *h, struct md5_thread *md5, struct err *e)
 {
+    struct bulk reader = {.uncached = true};
+
     for (uint64_t at = 0; at < size;) {
         uint64_t left = size - at;
         size_t want = left < job->piece_bytes ? (size_t)left : job->piece_bytes;
@@ -89,7 +92,7 @@ static int hash_pieces(struct package_job *job, int fd, const char *path, uint64
         if (atomic_load(job->stop)) {
             return PACKAGE_STOPPED;
         }
-        n = os_pread_full(fd, job->piece, want, at);
+        n = bulk_read(&reader, fd, job->piece, want, at);
         if (n < 0) {
             return err_os(e, (int)n, "read", path);
         }
@@ -99,7 +102,6 @@ static int hash_pieces(struct package_job *job, int fd, const char *path, uint64
         md5_thread_add(md5, job->piece, want);
         blake3_add(&h->blake3, job->piece, want);
         sha1_add(&h->sha1, job->piece, want);
-        (void)os_drop_range(fd, at, want);
         at += want;
         job->progress(job->ctx, at);
     }

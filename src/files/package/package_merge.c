@@ -19,6 +19,7 @@
 #include "base/ensure.h"
 #include "files/package/package_internal.h"
 #include "files/package/warc_zstd.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define SPARE_PART  20 /* of the file system, or: */
@@ -32,6 +33,7 @@ struct merge {
     struct warc_zstd *zstd;
     int fd; /* of the temporary payload */
     char path[PACKAGE_PATH_BYTES];
+    struct bulk writer;
     uint64_t at, done; /* written; read */
     struct package_hashes whole;
     struct sha256 sha256;
@@ -65,13 +67,9 @@ static int rotten(struct merge *m, const struct member *x, const char *how)
 
 static int write_piece(struct merge *m, const void *p, size_t n)
 {
-    int r = os_pwrite_all(m->fd, p, n, m->at, NULL);
+    int r = bulk_write(&m->writer, m->fd, p, n, m->at, NULL);
 
     if (r < 0) {
-        return err_os(m->e, r, "write", m->path);
-    }
-    r = os_write_back(m->fd, m->at, n, false); /* lost pages are reported here, and only once */
-    if (r == -EIO || r == -ENOSPC) {
         return err_os(m->e, r, "write", m->path);
     }
     package_hashes_add(&m->whole, p, n);
@@ -102,6 +100,7 @@ static int read_pieces(struct merge *m, struct member *x, int fd, bool *whole)
 {
     struct package_job *job = m->job;
     uint64_t size = x->artifact->size_bytes;
+    struct bulk reader = {.uncached = true};
 
     *whole = false;
     for (uint64_t at = 0; at < size;) {
@@ -111,7 +110,7 @@ static int read_pieces(struct merge *m, struct member *x, int fd, bool *whole)
         if (atomic_load(job->stop)) {
             return PACKAGE_STOPPED;
         }
-        n = os_pread_full(fd, job->piece, want, at);
+        n = bulk_read(&reader, fd, job->piece, want, at);
         if (n < 0) {
             return err_os(m->e, (int)n, "read", x->path);
         }
@@ -122,7 +121,6 @@ static int read_pieces(struct merge *m, struct member *x, int fd, bool *whole)
         if (r < 0) {
             return r;
         }
-        (void)os_drop_range(fd, at, want);
         at += want;
         m->done += want;
         job->progress(job->ctx, m->done);

@@ -32,16 +32,15 @@
 #include "base/ensure.h"
 #include "base/err.h"
 #include "base/hash.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define PATH_BYTES  6200
 #define TEMP_BYTES  (64 + 32)
 #define MODE_FOLDER 0755
 #define MODE_FILE   0644
-/* How far written pages may stay behind in the cache before they are waited for and dropped. */
-#define BEHIND_BYTES (UINT64_C(8) << 20)
-#define TELL_NS      UINT64_C(100000000)
-#define OPEN_LOOK    (O_RDONLY | O_NOFOLLOW | O_NONBLOCK) /* a pipe there must not hold us up */
+#define TELL_NS     UINT64_C(100000000)
+#define OPEN_LOOK   (O_RDONLY | O_NOFOLLOW | O_NONBLOCK) /* a pipe there must not hold us up */
 
 #define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry; or: park give-up"
 #define WAY_OUT_NAME  "move the other file away, then: tallyman park retry"
@@ -116,6 +115,7 @@ static bool digest(const struct artifact_job *job, const struct artifact_file *f
     struct md5 h;
     uint8_t got[MD5_LEN];
     char hex[MD5_HEX_LEN];
+    struct bulk reader = {.uncached = true};
     uint64_t at = 0;
 
     *same = false;
@@ -125,12 +125,11 @@ static bool digest(const struct artifact_job *job, const struct artifact_file *f
         if (!going_on(job, out)) {
             return false;
         }
-        n = os_pread_full(fd, job->piece, ARTIFACT_PIECE_BYTES, at);
+        n = bulk_read(&reader, fd, job->piece, ARTIFACT_PIECE_BYTES, at);
         if (n < 0) {
             return say_failed(out, (int)n, "read", path);
         }
         md5_add(&h, job->piece, (size_t)n);
-        (void)os_drop_range(fd, at, (uint64_t)n);
         at += (uint64_t)n;
         if (n < (int64_t)ARTIFACT_PIECE_BYTES || at > f->size) {
             break;
@@ -233,31 +232,13 @@ static void tell(const struct artifact_job *job, const struct artifact_file *f, 
     job->progress(job->ctx, bytes, f->name);
 }
 
-/* One piece written, the one BEHIND_BYTES before it on the disk and out of the cache: a copy must
- * not push the uploads' pages out, nor let dirty pages pile up for one long sync. */
-static bool put_piece(const struct artifact_job *job, int fd, size_t n, uint64_t at,
-                      const char *path, struct artifact_verdict *out)
-{
-    int r = os_pwrite_all(fd, job->piece, n, at, NULL);
-
-    if (r < 0) {
-        return say_failed(out, r, "write", path);
-    }
-    (void)os_write_back(fd, at, n, false);
-    if (at >= BEHIND_BYTES) {
-        (void)os_write_back(fd, at - BEHIND_BYTES, ARTIFACT_PIECE_BYTES, true);
-        (void)os_drop_range(fd, at - BEHIND_BYTES, ARTIFACT_PIECE_BYTES);
-    }
-    out->bytes += n;
-    return true;
-}
-
 static bool copy_bytes(const struct artifact_job *job, const struct artifact_file *f, int from,
                        int to, const char *path, struct artifact_verdict *out)
 {
     struct md5 h;
     uint8_t got[MD5_LEN];
     char hex[MD5_HEX_LEN];
+    struct bulk reader = {.uncached = true}, writer = {.uncached = true};
     uint64_t at = 0, told_ns = 0;
 
     md5_start(&h);
@@ -268,7 +249,7 @@ static bool copy_bytes(const struct artifact_job *job, const struct artifact_fil
         if (!going_on(job, out)) {
             return false;
         }
-        n = os_pread_full(from, job->piece, want, at);
+        n = bulk_read(&reader, from, job->piece, want, at);
         if (n < 0) {
             return say_failed(out, (int)n, "read", f->path);
         }
@@ -276,10 +257,11 @@ static bool copy_bytes(const struct artifact_job *job, const struct artifact_fil
             break; /* it became shorter: the digest says so */
         }
         md5_add(&h, job->piece, want);
-        (void)os_drop_range(from, at, want);
-        if (!put_piece(job, to, want, at, path, out)) {
-            return false;
+        int r = bulk_write(&writer, to, job->piece, want, at, NULL);
+        if (r < 0) {
+            return say_failed(out, r, "write", path);
         }
+        out->bytes += want;
         at += want;
         tell(job, f, at, &told_ns);
     }

@@ -18,6 +18,7 @@
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "files/target/internet_archive_internal.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define EXPECT_MS     2000
@@ -28,6 +29,7 @@
 #define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry; or: park give-up"
 
 struct put {
+    struct bulk reader;
     struct archive *a;
     const struct artifact_file *f;
     unsigned index;
@@ -68,7 +70,7 @@ static bool read_local(struct put *p, uint64_t at, struct slice *piece)
 {
     uint64_t left = p->f->size - at;
     size_t want = left < ARTIFACT_PIECE_BYTES ? (size_t)left : ARTIFACT_PIECE_BYTES;
-    int64_t n = os_pread_full(p->fd, p->a->job->piece, want, at);
+    int64_t n = bulk_read(&p->reader, p->fd, p->a->job->piece, want, at);
     struct err e = {0};
 
     if (n < 0) {
@@ -79,7 +81,6 @@ static bool read_local(struct put *p, uint64_t at, struct slice *piece)
         return archive_say(p->a, ARTIFACT_PARKED, ARTIFACT_THIS, 0, WAY_OUT_LOCAL,
                            "the local bytes differ from the receipt: %s was truncated", p->f->path);
     }
-    (void)os_drop_range(p->fd, at, (uint64_t)n);
     *piece = slice_of(p->a->job->piece, want);
     return true;
 }
@@ -293,7 +294,8 @@ static bool judge_end(struct put *p, enum transfer_end end, const struct net_ans
 
 bool archive_put(struct archive *a, unsigned index, bool derive)
 {
-    struct put p = {.a = a, .f = &a->job->file[index], .index = index, .fd = -1};
+    struct put p = {
+        .a = a, .f = &a->job->file[index], .index = index, .fd = -1, .reader.uncached = true};
     struct net_answer answer = {0};
     enum transfer_end end = TRANSFER_STOPPED;
     struct buf meta = {0};

@@ -10,6 +10,7 @@
 #include "base/blake3.h"
 #include "base/md5_thread.h"
 #include "base/thread.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define PART_BYTES         (UINT64_C(64) << 20)
@@ -17,6 +18,7 @@
 #define MULTIPART_RETRY_MS 300000 /* giving up on one request costs the whole upload */
 
 struct parts {
+    struct bulk reader;
     struct s3_file *f;
     struct s3_options patient; /* for a multipart upload */
     int fd;
@@ -71,7 +73,7 @@ static int hash_pieces(struct parts *p, struct s3_body *body, struct md5_thread 
     sha256_start(&sha256);
     for (uint64_t at = body->offset; at < end; at += ARTIFACT_PIECE_BYTES) {
         size_t length = end - at < ARTIFACT_PIECE_BYTES ? (size_t)(end - at) : ARTIFACT_PIECE_BYTES;
-        int64_t got = os_pread_full(p->fd, job->piece, length, at);
+        int64_t got = bulk_read(&p->reader, p->fd, job->piece, length, at);
         if (got != (int64_t)length) {
             return got < 0 ? err_os(e, (int)got, "read", p->f->file->path) : local_differs(p, e);
         }

@@ -39,6 +39,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/slice.h"
+#include "os/bulk.h"
 
 #define UPLOAD_ID_LEN        32
 #define UPLOAD_PROJECT_MAX   128
@@ -162,8 +163,9 @@ struct upload {
     struct upload_mark *gone_mark, *receipt_mark; /* made ahead: to note a failure must not fail */
     uint64_t written;
     uint64_t saved; /* the offset in ID.state; synced, unless every byte is in and synced */
-    uint64_t reserved_to, back_to, waited_to; /* blocks ahead; write-back begun, awaited up to */
-    uint64_t blocks_to;                       /* of reserved_to, what the file system gave */
+    struct bulk writer;
+    uint64_t reserved_to; /* blocks ahead */
+    uint64_t blocks_to;   /* of reserved_to, what the file system gave */
     int fd, state_fd;
     uint64_t state_sequence;
     struct blake3 hash;       /* of [0, written) */

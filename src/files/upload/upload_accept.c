@@ -139,7 +139,7 @@ struct parts {
  * the others find nothing to do. An error of the writing is reported once, here or by a sync. */
 static int write_all(struct upload *u, const struct parts *p)
 {
-    uint64_t from = u->waited_to;
+    uint64_t from = u->writer.awaited;
     const int small[] = {p->info, p->receipt};
     int r = os_write_back(p->bytes, from, u->info.size - from, false);
     for (size_t i = 0; i < 2 && r == 0; i++) {
@@ -151,7 +151,7 @@ static int write_all(struct upload *u, const struct parts *p)
     if (r == 0) {
         r = os_write_back(p->bytes, from, u->info.size - from, true);
     }
-    return upload_write_back_failed(r) ? r : 0;
+    return bulk_write_back_failed(r) ? r : 0;
 }
 
 static int sync_parts(struct upload *u, const struct parts *p, struct err *e)

@@ -74,7 +74,7 @@ static int stopped(struct err *e)
     return err_set(e, ERR_NOT_READY, "the process is stopping");
 }
 
-int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
+static int hash_range(struct bulk *reader, int fd, uint64_t from, uint64_t to, struct blake3 *h,
                       _Atomic uint64_t *progress, const atomic_bool *stop, struct err *e)
 {
     int r = 0;
@@ -87,20 +87,21 @@ int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
     if (piece == NULL) {
         return err_set(e, ERR_NO_MEMORY, "not enough memory to read an upload");
     }
+    reader->uncached = true;
+    reader->end = to;
     for (uint64_t at = from; at < to && r == 0;) {
         size_t n = to - at < room ? (size_t)(to - at) : room;
         if (stop != NULL && at - from >= UPLOAD_SYNC_BYTES && atomic_load(stop)) {
             r = stopped(e);
             break;
         }
-        int64_t got = os_pread_full(fd, piece, n, at);
+        int64_t got = bulk_read(reader, fd, piece, n, at);
         if (got < 0) {
             r = err_os(e, (int)got, "read", "an upload");
         } else if ((size_t)got < n) {
             r = err_set_at(e, ERR_IO, at + (uint64_t)got, "an upload's file was truncated");
         } else {
             blake3_add(h, piece, n);
-            (void)os_drop_range(fd, at, n);
             at += n;
             if (progress != NULL) {
                 *progress += n;
@@ -109,6 +110,18 @@ int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
     }
     free(piece);
     return r;
+}
+
+int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
+                      _Atomic uint64_t *progress, const atomic_bool *stop, struct err *e)
+{
+    return hash_range(&(struct bulk){0}, fd, from, to, h, progress, stop, e);
+}
+
+int upload_hash_next(struct bulk *reader, int fd, uint64_t from, uint64_t to, struct blake3 *h,
+                     struct err *e)
+{
+    return hash_range(reader, fd, from, to, h, NULL, NULL, e);
 }
 
 static int cut_slowly(int fd, uint64_t to, bool spare_links, const atomic_bool *stop, struct err *e)

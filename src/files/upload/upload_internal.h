@@ -81,6 +81,9 @@ int upload_sync_file(const char *path, struct err *e) MUST_CHECK;
 int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
                       _Atomic uint64_t *progress, const atomic_bool *stop,
                       struct err *e) MUST_CHECK;
+/* The same for one of several ranges in a row, which share `reader`. */
+int upload_hash_next(struct bulk *reader, int fd, uint64_t from, uint64_t to, struct blake3 *h,
+                     struct err *e) MUST_CHECK;
 /* Cuts a file to `to`, freeing a large one's blocks step by step: nothing that large may go at
  * once, it would hold up everybody's syncs. */
 int upload_cut_slowly(int fd, uint64_t to, const atomic_bool *stop, struct err *e) MUST_CHECK;
@@ -140,9 +143,6 @@ int upload_roll_back_sync(struct upload *u, int code, struct err *e) MUST_CHECK;
 /* Makes ID.state where it is missing, syncs ID.info and uploads/, once, for an upload whose
  * creation did not. */
 int upload_names_sync(struct upload *u, struct err *e) MUST_CHECK;
-/* True when a result of os_write_back means that pages may be lost: the kernel reports that once,
- * to whoever asks first, so that no later sync would say so. */
-bool upload_write_back_failed(int r);
 /* Marks the upload gone, in memory for certain; 0 when ID.gone is durable too. */
 int upload_gone_commit(struct upload *u, const char *reason, struct err *e) MUST_CHECK;
 /* The same where nothing hangs on the file: a failure is logged. */

@@ -113,8 +113,7 @@ static void stand_at(struct upload *u, uint64_t offset, const struct blake3 *has
     u->hash = *hash;
     u->reserved_to = offset;
     u->blocks_to = offset;
-    u->back_to = offset;
-    u->waited_to = offset;
+    u->writer = bulk_uncached_from(offset);
     atomic_store(&u->synced, offset);
 }
 

@@ -14,12 +14,13 @@
 static int copy(struct upload *u, int fd, uint64_t at, uint64_t size, struct blake3 *hash,
                 struct err *e)
 {
+    struct bulk reader = {.uncached = true};
     char *piece = malloc(UPLOAD_PIECE_BYTES);
     int r = piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a part") : 0;
 
     for (uint64_t done = 0; r == 0 && done < size;) {
         size_t n = size - done < UPLOAD_PIECE_BYTES ? (size_t)(size - done) : UPLOAD_PIECE_BYTES;
-        int64_t got = os_pread_full(fd, piece, n, done);
+        int64_t got = bulk_read(&reader, fd, piece, n, done);
         if (got < 0) {
             r = err_os(e, (int)got, "read", "a part");
         } else if ((size_t)got < n) {
@@ -28,7 +29,6 @@ static int copy(struct upload *u, int fd, uint64_t at, uint64_t size, struct bla
             r = err_set(e, ERR_NOT_READY, "the process is stopping");
         } else {
             blake3_add(hash, piece, n);
-            (void)os_drop_range(fd, done, n);
             done += n;
             size_t missing = at + done > u->written ? (size_t)(at + done - u->written) : 0;
             ensure(missing <= n);

@@ -43,6 +43,7 @@ struct trail {
     bool failed;
     uint64_t at, target;
     struct blake3 hash; /* of [0, at) */
+    struct bulk reader; /* used without the lock, by the thread that set `reading` */
 };
 
 TAILQ_HEAD(trail_list, trail);
@@ -128,11 +129,12 @@ static struct trail *make(struct trails *ts, const char *id)
 
 /* ---- reading ---- */
 
-static int read_step(struct trails *ts, int fd, uint64_t from, struct blake3 *hash)
+static int read_step(struct trails *ts, struct bulk *reader, int fd, uint64_t from,
+                     struct blake3 *hash)
 {
     struct err e = {0};
     (void)os_drop_range(fd, from, ts->step_bytes);
-    int r = upload_hash_range(fd, from, from + ts->step_bytes, hash, NULL, NULL, &e);
+    int r = upload_hash_next(reader, fd, from, from + ts->step_bytes, hash, &e);
     if (r != 0) {
         log_line(LOG_WARN, "uploads", "read-back verification: %s", e.text);
     }
@@ -159,7 +161,7 @@ static void take_turn(struct trails *ts, struct trail *t)
         uint64_t at = t->at;
         struct blake3 hash = t->hash;
         mutex_unlock(&ts->lock);
-        int r = read_step(ts, fd, at, &hash);
+        int r = read_step(ts, &t->reader, fd, at, &hash);
         mutex_lock(&ts->lock);
         t->failed = r != 0;
         if (r == 0) {

@@ -1,7 +1,7 @@
 /* Bytes on their way in: written in aligned pieces, hashed while they are warm, on the disk early.
  *
- * Pace of a large upload: blocks are reserved UPLOAD_AHEAD_BYTES ahead; each finished piece begins
- * its write-back at once; the piece some MiB before is awaited and leaves the page cache. So a sync
+ * Pace of a large upload: blocks are reserved UPLOAD_AHEAD_BYTES ahead; os/bulk.h writes each finished
+ * piece back at once, and drops it from the page cache. So a sync
  * finds little to do, and an upload of any size occupies a few MiB of the cache.
  *
  * Order of a sync: the bytes; (an upload whose creation synced nothing: ID.info and uploads/); the
@@ -30,11 +30,9 @@
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
 
-/* Smaller uploads get no blocks ahead and no early write-back: their one sync does it all. */
+/* Smaller uploads get no blocks ahead. */
 #define LARGE_BYTES     UPLOAD_PIECE_BYTES
 #define AHEAD_BYTES_MIN (8u * UPLOAD_PIECE_BYTES)
-/* How far the write-back may trail: enough to keep the device busy. */
-#define TRAIL_BYTES (8u * UPLOAD_PIECE_BYTES)
 
 /* ---- going back ---- */
 
@@ -53,8 +51,7 @@ static void stand_back(struct upload *u)
     u->hash = u->hash_saved;
     u->reserved_to = u->saved;
     u->blocks_to = u->saved;
-    u->back_to = u->saved;
-    u->waited_to = u->saved;
+    u->writer = bulk_uncached_from(u->saved);
     u->reread = true;
     u->complete_proven = false;
     atomic_store(&u->synced, u->saved);
@@ -209,31 +206,6 @@ int upload_sync(struct upload *u, struct err *e)
 
 /* ---- writing ---- */
 
-bool upload_write_back_failed(int r)
-{
-    /* These say that the kernel, or this file system, does not do such things. */
-    return r < 0 && r != -ENOSYS && r != -EINVAL && r != -EOPNOTSUPP && r != -ESPIPE && r != -EBADF;
-}
-
-static int write_back(struct upload *u, uint64_t to)
-{
-    if (to <= u->back_to) {
-        return 0;
-    }
-    int r = os_write_back(u->fd, u->back_to, to - u->back_to, false);
-    u->back_to = to;
-    while (r == 0 && u->back_to - u->waited_to > TRAIL_BYTES) {
-        uint64_t left = u->back_to - u->waited_to - TRAIL_BYTES;
-        uint64_t n = left < UPLOAD_PIECE_BYTES ? left : UPLOAD_PIECE_BYTES;
-        r = os_write_back(u->fd, u->waited_to, n, true);
-        if (r == 0) {
-            (void)os_drop_range(u->fd, u->waited_to, n);
-        }
-        u->waited_to += n;
-    }
-    return upload_write_back_failed(r) ? r : 0;
-}
-
 static void reserve(struct upload *u, uint64_t to)
 {
     if (u->info.size <= LARGE_BYTES || u->info.size == UPLOAD_SIZE_DEFERRED ||
@@ -257,21 +229,15 @@ static void reserve(struct upload *u, uint64_t to)
 static int write_piece(struct upload *u, const char *p, size_t n, size_t *done, struct err *e)
 {
     reserve(u, u->written + n);
-    int r = os_pwrite_all(u->fd, p, n, u->written, done);
+    int r = bulk_write(&u->writer, u->fd, p, n, u->written, done);
     blake3_add(&u->hash, p, *done);
     u->written += *done;
-    if (r < 0) {
-        return err_os(e, r, "write", "an upload");
+    if (u->writer.lost) {
+        /* Pages were lost, whatever the reason: not like a write that finds no space. */
+        (void)err_os(e, r, "write back", "an upload");
+        return e->code = ERR_IO;
     }
-    if (u->info.size > LARGE_BYTES) {
-        r = write_back(u, u->written - u->written % UPLOAD_PIECE_BYTES);
-        if (r < 0) {
-            /* Pages were lost, whatever the reason: not like a write that finds no space. */
-            (void)err_os(e, r, "write back", "an upload");
-            return e->code = ERR_IO;
-        }
-    }
-    return 0;
+    return r < 0 ? err_os(e, r, "write", "an upload") : 0;
 }
 
 /* What may be unsynced, and then unread: less of a file that is read back, so that little is left

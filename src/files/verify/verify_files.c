@@ -95,6 +95,7 @@ int artifact_hash(struct artifact_run *a, int fd, uint64_t size, char hex[BLAKE3
 {
     struct blake3 h;
     uint8_t digest[BLAKE3_LEN];
+    struct bulk reader = {0};
     int r = os_drop_cache(fd);
     if (r < 0) {
         return err_os(e, r, "drop the cache of", "an upload");
@@ -103,7 +104,7 @@ int artifact_hash(struct artifact_run *a, int fd, uint64_t size, char hex[BLAKE3
     r = 0;
     for (uint64_t at = 0; at < size && r == 0;) {
         uint64_t n = size - at < UPLOAD_PIECE_BYTES ? size - at : UPLOAD_PIECE_BYTES;
-        r = upload_hash_range(fd, at, at + n, &h, NULL, NULL, e);
+        r = upload_hash_next(&reader, fd, at, at + n, &h, e);
         at += n;
         a->out->bytes += r == 0 ? n : 0;
         a->hooks->progress(a->hooks->ctx, a->out->bytes, a->total);

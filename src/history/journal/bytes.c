@@ -204,6 +204,6 @@ int64_t bytes_read(struct bytes_reader *r, void *p, size_t n, uint64_t at, struc
     if (r->file->segment != NULL || r->file->block_crcs != NULL || r->file->sums != NULL) {
         return read_checked(r, p, n, at, e);
     }
-    int64_t got = os_pread_full(r->file->fd, p, n, at);
+    int64_t got = bulk_read(&r->bulk, r->file->fd, p, n, at);
     return got < 0 ? err_os(e, (int)got, "read", "a generation") : got;
 }

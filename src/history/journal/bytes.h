@@ -19,6 +19,7 @@
 #include <stdint.h>
 
 #include "base/err.h"
+#include "os/bulk.h"
 
 #define BYTES_CRC_BLOCK      (64u << 10)
 #define BYTES_SEGMENT_SUFFIX ".ndjson.zst"
@@ -43,6 +44,7 @@ struct bytes_reader {
     char *block; /* the last block that was read as a whole; NULL: none was */
     uint64_t block_number;
     size_t block_len; /* 0: nothing in it */
+    struct bulk bulk; /* for a file without block checksums, as a scan reads it */
 };
 
 /* Takes fd over: bytes_file_close closes it. NULL without memory (fd stays the caller's). */

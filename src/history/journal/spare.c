@@ -8,10 +8,10 @@
 
 #include "base/ensure.h"
 #include "base/thread.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define ZERO_PIECE (1u << 20)
-#define SYNC_PIECE (2u << 20)
 
 static const char zeros[ZERO_PIECE];
 
@@ -28,17 +28,13 @@ int spare_zero_fill(int fd, uint64_t from, uint64_t to)
     return 0;
 }
 
-/* In pieces that are synced one by one: one flush of the whole file would make the commits beside
- * it wait for tens of milliseconds. fsync, so that in a trace every fdatasync is a commit. */
 static int fill(int fd, uint64_t bytes)
 {
+    struct bulk writer = {0};
     int r = 0;
-    for (uint64_t at = 0; at < bytes && r == 0; at += SYNC_PIECE) {
-        uint64_t end = bytes - at < SYNC_PIECE ? bytes : at + SYNC_PIECE;
-        r = spare_zero_fill(fd, at, end);
-        if (r == 0 && end < bytes) {
-            r = os_fsync(fd);
-        }
+    for (uint64_t at = 0; at < bytes && r == 0; at += ZERO_PIECE) {
+        r = bulk_write(&writer, fd, zeros, bytes - at < ZERO_PIECE ? bytes - at : ZERO_PIECE, at,
+                       NULL);
     }
     return r;
 }

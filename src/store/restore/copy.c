@@ -16,6 +16,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "os/bulk.h"
 #include "os/os.h"
 #include "store/db.h"
 #include "store/verify/verify_internal.h"
@@ -107,7 +108,14 @@ static int sync_file(const char *to, struct err *e)
     if (fd < 0) {
         return err_os(e, fd, "open", to);
     }
-    int r = os_fsync(fd);
+    struct os_stat st;
+    int r = os_fstat(fd, &st);
+    if (r == 0) {
+        r = bulk_write_back(&(struct bulk){0}, fd, st.size);
+    }
+    if (r == 0) {
+        r = os_fsync(fd);
+    }
     int closed = os_close(fd);
     r = r < 0 ? r : closed;
     return r < 0 ? err_os(e, r, "sync", to) : 0;

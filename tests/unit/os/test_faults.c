@@ -281,6 +281,7 @@ static void every_other_call_can_fail(void **state)
     FAILS(reserve, os_reserve(0, 0, 1));
     FAILS(write_back, os_write_back(0, 0, 1, true));
     FAILS(drop_range, os_drop_range(0, 0, 1));
+    FAILS(prefetch, os_prefetch(0, 0, 1));
     FAILS(watch_dir, os_watch_dir("/"));
     FAILS(rename_new, os_rename_new("/a", "/b"));
     FAILS(link, os_link("/a", "/b"));

@@ -16,6 +16,7 @@
 #include "history/journal/index/index.h"
 #include "history/journal/index/index_budget.h"
 #include "history/journal/index/index_file.h"
+#include "os/bulk.h"
 
 struct index_run {
     int fd;
@@ -88,7 +89,7 @@ struct index_run_writer {
     uint32_t key_at;       /* keys in the block behind them */
     uint32_t block_at;     /* number of that block */
     uint64_t file_size;    /* flushed */
-    uint64_t written_back; /* whose write-back was begun */
+    struct bulk bulk;
     uint64_t keys_added;
     struct index_key last;
 };

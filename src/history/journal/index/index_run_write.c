@@ -25,7 +25,6 @@
 #include "os/os.h"
 
 #define INDEX_WRITER_BLOCKS 64u
-#define INDEX_WRITER_BEHIND (UINT64_C(4) << 20)
 
 static void index_run_header(uint8_t *block, struct index_run *run)
 {
@@ -70,31 +69,11 @@ int index_run_writer_start(struct index_run_writer *w, const char *dir,
     return 0;
 }
 
-/* Dirty pages stay few. What write-back lost it says once: the sync would not tell it again. */
-static int index_run_writer_behind(struct index_run_writer *w, struct err *e)
-{
-    uint64_t ready = w->file_size / INDEX_WRITER_BEHIND * INDEX_WRITER_BEHIND;
-    int result = 0;
-
-    if (ready > w->written_back) {
-        result = os_write_back(w->file.fd, w->written_back, ready - w->written_back, false);
-        if (result == 0 && w->written_back >= INDEX_WRITER_BEHIND) {
-            result = os_write_back(w->file.fd, w->written_back - INDEX_WRITER_BEHIND,
-                                   INDEX_WRITER_BEHIND, true);
-        }
-        w->written_back = ready;
-    }
-    if (result == -EIO || result == -ENOSPC || result == -EDQUOT) {
-        return err_os(e, result, "write", w->file.name);
-    }
-    return 0;
-}
-
 /* Writes the full blocks of the buffer. */
 static int index_run_writer_flush(struct index_run_writer *w, struct err *e)
 {
     size_t n = (size_t)w->block_held * INDEX_BLOCK_BYTES;
-    int result = os_pwrite_all(w->file.fd, w->buffer, n, w->file_size, NULL);
+    int result = bulk_write(&w->bulk, w->file.fd, w->buffer, n, w->file_size, NULL);
 
     if (result != 0) {
         return err_os(e, result, "write", w->file.name);
@@ -102,7 +81,7 @@ static int index_run_writer_flush(struct index_run_writer *w, struct err *e)
     w->file_size += n;
     w->block_held = 0;
     memset(w->buffer, 0, n);
-    return index_run_writer_behind(w, e);
+    return 0;
 }
 
 /* Writes a filled block of fences or of the filter to its place, and empties it. */

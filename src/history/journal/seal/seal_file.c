@@ -25,6 +25,7 @@
 #include "history/journal/scan.h"
 #include "history/journal/seal/segment_format.h"
 #include "history/journal/seal/segment_write.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 static int damaged(const struct seal_job *job, uint64_t at, const char *why, struct err *e)
@@ -121,6 +122,7 @@ static int bad_write(int r, struct err *e)
 static int hash_file(int fd, uint8_t out[SHA256_LEN], struct err *e)
 {
     struct sha256 h;
+    struct bulk reader = {0};
     uint64_t at = 0;
     int64_t n;
     char *piece = malloc(SEGMENT_BLOCK_BYTES);
@@ -128,7 +130,7 @@ static int hash_file(int fd, uint8_t out[SHA256_LEN], struct err *e)
         return err_set(e, ERR_NO_MEMORY, "not enough memory to hash a segment");
     }
     sha256_start(&h);
-    while ((n = os_pread_full(fd, piece, SEGMENT_BLOCK_BYTES, at)) > 0) {
+    while ((n = bulk_read(&reader, fd, piece, SEGMENT_BLOCK_BYTES, at)) > 0) {
         sha256_add(&h, piece, (size_t)n);
         at += (uint64_t)n;
     }

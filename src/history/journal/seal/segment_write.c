@@ -16,8 +16,7 @@
 #include "history/journal/seal/segment_format.h"
 #include "os/os.h"
 
-#define LEVEL       3
-#define PIECE_BYTES (4u << 20) /* written back at a time */
+#define LEVEL 3
 
 int segment_writer_start(struct segment_writer *w, int fd, struct err *e)
 {
@@ -52,30 +51,15 @@ void segment_writer_stop(struct segment_writer *w)
     buf_free(&w->row_entries);
 }
 
-/* Begins to write back what was written; waits for the piece before it. */
-static int hand_over(struct segment_writer *w, struct err *e)
-{
-    uint64_t end = w->sum.file_bytes;
-    if (end - w->handed < PIECE_BYTES) {
-        return 0;
-    }
-    int r = os_write_back(w->fd, w->handed, end - w->handed, false);
-    if (r == 0 && w->handed > 0) {
-        r = os_write_back(w->fd, 0, w->handed, true);
-    }
-    w->handed = end;
-    return r == -EIO || r == -ENOSPC ? err_os(e, r, "write back", "a segment") : 0;
-}
-
 static int put_file(struct segment_writer *w, const void *p, size_t n, struct err *e)
 {
-    int r = os_pwrite_all(w->fd, p, n, w->sum.file_bytes, NULL);
+    int r = bulk_write(&w->bulk, w->fd, p, n, w->sum.file_bytes, NULL);
     if (r < 0) {
         return err_os(e, r, "write", "a segment");
     }
     sha256_add(&w->file, p, n);
     w->sum.file_bytes += n;
-    return hand_over(w, e);
+    return 0;
 }
 
 static void put_skip(uint8_t *p, uint32_t magic, size_t bytes)

@@ -9,6 +9,7 @@
 
 #include "base/buf.h"
 #include "history/journal/seal/segment.h"
+#include "os/bulk.h"
 
 struct segment_writer {
     int fd;
@@ -16,9 +17,9 @@ struct segment_writer {
     char *packed;     /* room for a compressed block and what stands before it */
     struct buf block, rows;
     struct buf data_entries, row_entries;
-    struct segment sum;       /* of what was added; data and rows are not used */
-    uint64_t rows_plain;      /* plain bytes of finished batch blocks */
-    uint64_t handed;          /* bytes of the file whose writing back was begun */
+    struct segment sum;  /* of what was added; data and rows are not used */
+    uint64_t rows_plain; /* plain bytes of finished batch blocks */
+    struct bulk bulk;
     struct sha256 file, data; /* running */
 };
 

@@ -1,0 +1,173 @@
+/* The size of a piece follows the measured time for one piece, averaged over a round of several.
+ * The quickest round stands for the latency of the device, which smaller pieces cannot remove. Only
+ * the time beyond it counts as queueing, so a distant but fast file system still gets large pieces.
+ *
+ * The time includes the caller's own work. A slow sender therefore gets small pieces and causes no
+ * bursts, and transfers that share a disk shrink each other's pieces. */
+#include "os/bulk.h"
+
+#include <errno.h>
+#include <sys/param.h>
+
+#include "base/ensure.h"
+#include "os/os.h"
+
+#define ROUND_PIECES    8
+#define GROW_BELOW_NS   UINT64_C(800000)
+#define SHRINK_ABOVE_NS UINT64_C(2000000)
+
+static uint64_t piece_bytes(const struct bulk *b)
+{
+    return BULK_PIECE_BYTES_MIN << b->doublings;
+}
+
+/* Pieces are aligned, because the kernel writes back and drops only whole folios. */
+static uint64_t piece_end(const struct bulk *b, uint64_t offset)
+{
+    return offset - offset % piece_bytes(b) + piece_bytes(b);
+}
+
+static void resize(struct bulk *b, uint64_t piece_ns)
+{
+    if (b->piece_ns_min == 0 || piece_ns < b->piece_ns_min) {
+        b->piece_ns_min = piece_ns;
+    }
+    uint64_t queued_ns = piece_ns - b->piece_ns_min;
+    if (queued_ns < GROW_BELOW_NS && piece_bytes(b) < BULK_PIECE_BYTES_MAX) {
+        b->doublings++;
+    }
+    for (; queued_ns > SHRINK_ABOVE_NS && b->doublings > 0; queued_ns /= 2) {
+        b->doublings--;
+    }
+}
+
+/* Call before the disk is given `bytes` more. */
+static void measure(struct bulk *b, uint64_t bytes)
+{
+    uint64_t pieces = b->round_bytes / piece_bytes(b);
+
+    if (pieces >= ROUND_PIECES) {
+        resize(b, (os_clock_mono_ns() - b->round_start_ns) / pieces);
+        b->round_bytes = 0;
+    }
+    if (b->round_bytes == 0) {
+        b->round_start_ns = os_clock_mono_ns();
+    }
+    b->round_bytes += bytes;
+}
+
+/* ---- reading ---- */
+
+/* Requests the piece at `offset` and the next one. Reads then never miss the cache, so the kernel
+ * does not start its own read-ahead, whose size ignores the speed of the disk. */
+static void prefetch(struct bulk *b, int fd, uint64_t offset)
+{
+    uint64_t to = piece_end(b, offset) + piece_bytes(b);
+    bool jumped =
+        offset == 0 || offset > b->started || offset + 2 * BULK_PIECE_BYTES_MAX < b->started;
+
+    if (jumped) {
+        b->started = offset;
+    }
+    if (b->end != 0) {
+        to = MIN(to, b->end);
+    }
+    if (to > b->started) {
+        measure(b, to - b->started);
+        (void)os_prefetch(fd, b->started, to - b->started);
+        b->started = to;
+    }
+}
+
+int64_t bulk_read(struct bulk *b, int fd, void *p, size_t n, uint64_t offset)
+{
+    size_t done = 0;
+
+    while (done < n) {
+        uint64_t at = offset + done;
+        size_t want = MIN(n - done, piece_end(b, at) - at);
+
+        prefetch(b, fd, at);
+        int64_t got = os_pread_full(fd, (char *)p + done, want, at);
+        if (got < 0) {
+            return got;
+        }
+        done += (size_t)got;
+        if ((size_t)got < want) {
+            break;
+        }
+    }
+    if (b->uncached && done > 0) {
+        (void)os_drop_range(fd, offset, done);
+    }
+    return (int64_t)done;
+}
+
+/* ---- writing ---- */
+
+struct bulk bulk_uncached_from(uint64_t offset)
+{
+    return (struct bulk){.uncached = true, .started = offset, .awaited = offset};
+}
+
+bool bulk_write_back_failed(int result)
+{
+    bool unsupported = result == -ENOSYS || result == -EINVAL || result == -EOPNOTSUPP ||
+                       result == -ESPIPE || result == -EBADF;
+
+    return result < 0 && !unsupported;
+}
+
+/* Starts the next piece, and waits for the one before it. */
+static int write_back_piece(struct bulk *b, int fd)
+{
+    uint64_t previous = b->awaited, from = b->started, to = piece_end(b, from);
+
+    ensure(previous <= from);
+    b->awaited = from;
+    b->started = to;
+    measure(b, to - from);
+    int r = os_write_back(fd, from, to - from, false);
+    if (r != 0 || previous == from) {
+        return r;
+    }
+    r = os_write_back(fd, previous, from - previous, true);
+    if (b->uncached) {
+        (void)os_drop_range(fd, previous, from - previous);
+    }
+    return r;
+}
+
+int bulk_write_back(struct bulk *b, int fd, uint64_t end)
+{
+    while (piece_end(b, b->started) <= end) {
+        int r = write_back_piece(b, fd);
+        if (bulk_write_back_failed(r)) {
+            b->lost = true;
+            return r;
+        }
+    }
+    return 0;
+}
+
+int bulk_write(struct bulk *b, int fd, const void *p, size_t n, uint64_t offset, size_t *written)
+{
+    size_t done = 0;
+    int r = 0;
+
+    while (r == 0 && done < n) {
+        uint64_t at = offset + done;
+        size_t put = 0;
+
+        r = os_pwrite_all(fd, (const char *)p + done, MIN(n - done, piece_end(b, at) - at), at,
+                          &put);
+        done += put;
+        if (r == 0) {
+            r = bulk_write_back(b, fd, offset + done);
+        }
+    }
+    if (written != NULL) {
+        *written = done;
+    }
+    return r;
+}
