@@ -3,7 +3,7 @@
  *   head (query, Content-Encoding) -> decode.c -> json_event_check -> the dialect's parser
  *   -> finish.c
  *
- * A small plain JSON body is parsed where it arrived. What is large, or may grow by being decoded,
+ * A small body, plain or gzipped, is parsed where it arrived. What is large, or encoded otherwise,
  * goes to a worker, which sees the batch and nothing else. Memory: a compressed body reserves four
  * times its size beforehand; what decoding and parsing really took is reserved when they are done,
  * so that no more than one request a worker is ever unreserved, and that one is bounded by
@@ -11,12 +11,14 @@
  *
  * A body that ended early never gets here (the front: cases C52). */
 #include "base/ensure.h"
+#include "events/ingest/decode_internal.h"
 #include "events/ingest/internal.h"
 #include "events/ingest/salvage.h"
 #include "os/os.h"
 #include "json/tolerant.h"
 
 #define COMPRESSED_GROWTH 4
+#define SMALL_GZIP_BYTES  4096
 /* What parsing may allocate beside the table of events: columns are shorter than the text they come
  * from, but mending can make them three times as long. */
 #define ARENA_SLACK  (64u << 10)
@@ -53,11 +55,10 @@ static void name_wide_encoding(struct capture_batch *b)
     }
 }
 
-static void decode_and_parse(void *ctx)
+/* b->code is the result of decoding. */
+static void parse(struct capture_batch *b)
 {
-    struct capture_batch *b = ctx;
     struct slice json = {0};
-    b->code = decode_body(&b->how, &b->decoded, &b->e);
     if (b->code == 0) {
         arena_init(&b->arena, b->decoded.json.len * ARENA_GROWTH + ARENA_SLACK);
         json = b->decoded.json;
@@ -75,6 +76,13 @@ static void decode_and_parse(void *ctx)
     if (b->code != 0) {
         capture_salvage_key(b);
     }
+}
+
+static void decode_and_parse(void *ctx)
+{
+    struct capture_batch *b = ctx;
+    b->code = decode_body(&b->how, &b->decoded, &b->e);
+    parse(b);
 }
 
 int capture_reserve(struct capture_batch *b, struct err *e)
@@ -118,6 +126,25 @@ static bool is_small_and_plain(const struct capture_batch *b)
     return body.len == 0 || *body.ptr == '{' || *body.ptr == '[';
 }
 
+/* Browsers compress nearly every request, and the trip to a worker would make each wait for one
+ * more commit. False if the body is no such request, or has an error, which a worker then reports. */
+static bool decode_small_gzip(struct capture_batch *b)
+{
+    struct decode_request how = b->how;
+    struct err ignored;
+    if (how.body.len > SMALL_GZIP_BYTES || !decode_is_gzip(how.body)) {
+        return false;
+    }
+    if (how.decoded_bytes_max > CAPTURE_INLINE_BYTES) {
+        how.decoded_bytes_max = CAPTURE_INLINE_BYTES;
+    }
+    if (decode_body(&how, &b->decoded, &ignored) != 0) {
+        decoded_free(&b->decoded);
+        return false;
+    }
+    return true;
+}
+
 static void start_worker(struct capture_batch *b)
 {
     uint64_t more = (uint64_t)b->how.body.len * COMPRESSED_GROWTH;
@@ -158,6 +185,9 @@ void capture_start(struct capture *c, struct http_request *req, const struct cap
         capture_answer(b, b->code, &b->e);
     } else if (is_small_and_plain(b)) {
         decode_and_parse(b);
+        parsed(b, req);
+    } else if (decode_small_gzip(b)) {
+        parse(b);
         parsed(b, req);
     } else {
         start_worker(b);
