@@ -33,6 +33,7 @@
 #define CACHE_KIB   2048
 #define FILL_ROWS   20000u /* a step of filling; some 10 ms */
 #define AGAIN_MS    5u     /* readers kept a held pass from ending: so long until the next */
+#define FEW_FRAMES  512u   /* the loop can move so many itself in a few milliseconds */
 
 struct checkpointer {
     struct sqlite3 *db;
@@ -48,6 +49,7 @@ struct checkpointer {
     bool stop, want;
     bool committed;       /* since the last pass began */
     bool held;            /* the loop was told to wait since it was last woken */
+    bool may_finish;      /* the thread has ended a pass since checkpoint_finish_if_near last ran */
     uint64_t frames;      /* in the WAL, as of the last commit or pass */
     uint64_t moved;       /* of them, as of the last pass */
     uint64_t complete_at; /* frames when a pass last moved everything */
@@ -216,6 +218,7 @@ static void thread_pass(struct checkpointer *c)
         log_line((enum log_level)err_level(e.code), "store", "%s", e.text);
     }
     mutex_lock(&c->lock);
+    c->may_finish = c->code == 0;
     ended = !over_limit(c) || c->code != 0;
     c->want = false; /* another pass now would only stand in the way of a WAL that begins anew */
     if (!ended && !c->stop) {
@@ -289,6 +292,18 @@ void checkpoint_if_idle(struct checkpointer *c, bool empty)
     mutex_unlock(&c->lock);
     if (idle && (empty ? checkpoint_empty(c, &e) : checkpoint_pass(c, &e)) < 0) {
         log_line((enum log_level)err_level(e.code), "store", "%s", e.text);
+    }
+}
+
+void checkpoint_finish_if_near(struct checkpointer *c)
+{
+    mutex_lock(&c->lock);
+    bool near = c->moved > 0 && c->frames > c->moved && c->frames - c->moved <= FEW_FRAMES;
+    bool finish = c->may_finish && near && c->fill == NULL;
+    c->may_finish = false;
+    mutex_unlock(&c->lock);
+    if (finish) {
+        checkpoint_if_idle(c, false);
     }
 }
 

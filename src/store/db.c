@@ -13,6 +13,7 @@
 #include <sys/types.h>
 
 #include "base/ensure.h"
+#include "os/os.h"
 
 /* Whether the last write into the WAL or the database failed for a quota, which SQLite does not
  * tell from a broken disk (nor does sqlite3_system_errno know it after a COMMIT). */
@@ -117,6 +118,24 @@ static int settings(struct sqlite3 *db, const char *name, int cache_kib, struct 
                    e);
 }
 
+/* ---- a WAL that has left the page cache ---- */
+
+#define WAL_HEADER_BYTES 32
+#define WAL_AHEAD_BYTES  (UINT64_C(256) << 10)
+
+/* A WAL's frames are not aligned to pages, so the kernel must read an uncached page before a frame
+ * can overwrite it: one round trip to the disk for each frame. This requests the pages in advance,
+ * many at once. Only a WAL has writes that cross such a boundary, or of its header's size. */
+static void prefetch_wal(int fd, size_t n, uint64_t at)
+{
+    bool restarts = at == 0 && n == WAL_HEADER_BYTES;
+    bool crosses = at % WAL_AHEAD_BYTES + n > WAL_AHEAD_BYTES;
+
+    if (restarts || crosses) {
+        (void)os_prefetch(fd, at, 2 * WAL_AHEAD_BYTES);
+    }
+}
+
 /* ---- the WAL's index on a full disk ---- */
 
 #define SHM_PAGE_BYTES 4096 /* of unixShmMap, whatever the machine's page is */
@@ -133,6 +152,7 @@ static ssize_t write_page(int fd, const void *p, size_t n, off_t at)
     static const char page[SHM_PAGE_BYTES];
 
     if (n != 1 || *(const char *)p != '\0' || at % SHM_PAGE_BYTES != SHM_PAGE_BYTES - 1) {
+        prefetch_wal(fd, n, (uint64_t)at);
         return write_at(fd, p, n, at);
     }
     ssize_t written = write_at(fd, page, sizeof page, at - (SHM_PAGE_BYTES - 1));

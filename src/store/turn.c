@@ -371,6 +371,9 @@ bool store_turn(struct store *s)
         return again;
     }
     control_turn(s->control);
+    if (!s->poisoned) {
+        checkpoint_finish_if_near(s->checkpointer);
+    }
     if (held(s, &again)) {
         return again;
     }
