@@ -16,6 +16,7 @@
 
 #include "backup/backup.h"
 #include "base/ensure.h"
+#include "os/bulk.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 
@@ -76,11 +77,12 @@ static int set_entry(struct backup_entry *out, const char *path, unsigned mode, 
 static int run_through(struct backup *b, int fd, int to, uint64_t size, const char *path,
                        uint8_t digest[SHA256_LEN], struct err *e)
 {
+    struct bulk reader = {.end = size}, writer = {0};
     struct sha256 h;
     sha256_start(&h);
     for (uint64_t at = 0; at < size;) {
         size_t n = size - at < PIECE_BYTES ? (size_t)(size - at) : PIECE_BYTES;
-        int64_t got = os_pread_full(fd, b->piece, n, at);
+        int64_t got = bulk_read(&reader, fd, b->piece, n, at);
         if (got < 0) {
             return err_os(e, (int)got, "read", path);
         }
@@ -88,7 +90,7 @@ static int run_through(struct backup *b, int fd, int to, uint64_t size, const ch
             return err_set(e, ERR_NOT_READY, "%s was truncated while it was read", path);
         }
         sha256_add(&h, b->piece, n);
-        int r = to < 0 ? 0 : os_pwrite_all(to, b->piece, n, at, NULL);
+        int r = to < 0 ? 0 : bulk_write(&writer, to, b->piece, n, at, NULL);
         if (r < 0) {
             return err_os(e, r, "write the copy of", path);
         }

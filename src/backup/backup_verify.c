@@ -2,6 +2,7 @@
 #include <errno.h>
 
 #include "backup/backup.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define CHUNK_BYTES (128u << 10)
@@ -12,10 +13,11 @@ static int hash_matches(int fd, const struct backup_entry *entry)
     char chunk[CHUNK_BYTES];
     uint8_t digest[SHA256_LEN];
     struct sha256 hash;
+    struct bulk reader = {0};
     int64_t n = CHUNK_BYTES;
     sha256_start(&hash);
     for (uint64_t at = 0; n == CHUNK_BYTES && at <= entry->size; at += CHUNK_BYTES) {
-        n = os_pread_full(fd, chunk, sizeof chunk, at);
+        n = bulk_read(&reader, fd, chunk, sizeof chunk, at);
         sha256_add(&hash, chunk, n > 0 ? (size_t)n : 0);
     }
     sha256_end(&hash, digest);

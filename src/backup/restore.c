@@ -26,6 +26,7 @@
 #include "base/ensure.h"
 #include "events/parts/inventory.h"
 #include "history/journal/epoch.h"
+#include "os/bulk.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -38,6 +39,7 @@
 #define BESIDE_SERVER "a restore beside the running server"
 
 struct restore {
+    struct bulk reader;
     const struct restore_source *source; /* NULL: the backup is in `dir` */
     const struct newest_backup *newest;
     char dir[BACKUP_ROOT_MAX];
@@ -222,7 +224,7 @@ static int read_piece(struct restore *t, const struct backup_entry *entry, int f
         return t->source->read(t->source->ctx, entry, at, out, e);
     }
     size_t n = entry->size - at < PIECE_BYTES ? (size_t)(entry->size - at) : PIECE_BYTES;
-    int64_t got = os_pread_full(from, t->piece, n, at);
+    int64_t got = bulk_read(&t->reader, from, t->piece, n, at);
     *out = slice_of(t->piece, n);
     return got < (int64_t)n
                ? err_os(e, got < 0 ? (int)got : -EIO, "read from the backup", entry->path)
@@ -233,6 +235,7 @@ static int read_piece(struct restore *t, const struct backup_entry *entry, int f
 static int copy_bytes(struct restore *t, const struct backup_entry *entry, int from, int to,
                       struct err *e)
 {
+    struct bulk writer = {0};
     struct sha256 h;
     uint8_t digest[SHA256_LEN];
     sha256_start(&h);
@@ -244,7 +247,7 @@ static int copy_bytes(struct restore *t, const struct backup_entry *entry, int f
         }
         size_t n = piece.len;
         sha256_add(&h, piece.ptr, n);
-        r = os_pwrite_all(to, piece.ptr, n, at, NULL);
+        r = bulk_write(&writer, to, piece.ptr, n, at, NULL);
         if (r < 0) {
             return err_os(e, r, "write", entry->path);
         }

@@ -5,6 +5,7 @@
 #include "backup/offsite/newest.h"
 #include "backup/offsite/offsite.h"
 #include "base/log.h"
+#include "os/bulk.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -205,6 +206,7 @@ static int fetch_entry(void *ctx, const struct backup_entry *entry, struct err *
     struct download *d = ctx;
     char path[BACKUP_FULL_MAX];
     struct slice block = {0};
+    struct bulk writer = {0};
     int r = backup_join(path, d->tree, entry->path, e);
 
     if (r != 0 || !is_wanted(d, entry)) {
@@ -217,7 +219,7 @@ static int fetch_entry(void *ctx, const struct backup_entry *entry, struct err *
     }
     for (uint64_t at = 0; r == 0 && at < entry->size; at += block.len) {
         r = read_block(d, entry, at, &block, e);
-        int written = r != 0 ? 0 : os_pwrite_all(fd, block.ptr, block.len, at, NULL);
+        int written = r != 0 ? 0 : bulk_write(&writer, fd, block.ptr, block.len, at, NULL);
         r = written < 0 ? err_os(e, written, "write", path) : r;
         d->bytes += block.len;
         progress_update(&d->progress, d->bytes);

@@ -1,6 +1,7 @@
 /* Sends the blocks and indexes of a backup that the bucket lacks. Objects arrive in any order,
  * because nothing refers to them until the snapshot is written. */
 #include "backup/offsite/offsite.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 #define READ_BACK_SHARES  32  /* each full run reads back one share of the stored objects */
@@ -54,13 +55,14 @@ static int offer_blocks(struct uploading *w, const struct backup_entry *file, in
 {
     uint8_t digest[SHA256_LEN];
     struct sha256 whole;
+    struct bulk reader = {0};
     int r = 0;
 
     buf_clear(&w->index);
     sha256_start(&whole);
     for (uint64_t at = 0; at < file->size && r == 0; at += BLOCK_BYTES) {
         size_t n = file->size - at < BLOCK_BYTES ? (size_t)(file->size - at) : BLOCK_BYTES;
-        int64_t got = os_pread_full(fd, w->block.ptr, n, at);
+        int64_t got = bulk_read(&reader, fd, w->block.ptr, n, at);
         if (got != (int64_t)n) {
             return got < 0 ? err_os(e, (int)got, "read", file->path) : changed(file, e);
         }
