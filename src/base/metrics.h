@@ -55,6 +55,8 @@
       "Invalid events in otherwise accepted requests.")                                            \
     X(CAPTURE_REFUSED, "tallyman_capture_refused_total", "counter",                                \
       "Capture requests that were refused entirely.")                                              \
+    X(CAPTURE_UNKNOWN_KEY, "tallyman_capture_unknown_key_total", "counter",                        \
+      "Requests refused because their key is revoked or belongs to no project.")                   \
     X(CAPTURE_QUEUE_FULL, "tallyman_capture_queue_full_total", "counter",                          \
       "Capture requests refused because the queue was full.")                                      \
     X(CAPTURE_LIMITED, "tallyman_capture_limited_total", "counter",                                \

@@ -20,7 +20,8 @@
     X(requests_refused, CAPTURE_REFUSED, "Capture requests refused")            \
     X(queue_full, CAPTURE_QUEUE_FULL, "Capture requests that met a full queue") \
     X(history_batches, JOURNAL_BATCHES, "Batches appended to the history")      \
-    X(upload_bytes, ARTIFACT_BYTES, "Bytes of files received")
+    X(upload_bytes, ARTIFACT_BYTES, "Bytes of files received")                  \
+    X(unknown_keys, CAPTURE_UNKNOWN_KEY, "Capture requests with a revoked or unknown key")
 #define MEMBER(name, metric, help)   uint64_t name;
 #define READ(name, metric, help)     .name = metric_get(METRIC_##metric),
 #define PUT(name, metric, help)      jw_uint(out, #name, sample.name);

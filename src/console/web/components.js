@@ -98,6 +98,10 @@ export const prose = (text) =>
 export const empty = (title, hint, action) =>
   div('empty', h('strong', {}, title), h('p', { class: 'muted' }, prose(hint)), action);
 
+/** A warning in the style of the server's problems. @param {Content[]} content */
+export const notice = (...content) =>
+  h('ul', { class: 'card problems' }, h('li', { class: 'warn' }, div('', ...content)));
+
 export const loading = () => h('div', { class: 'loading', role: 'status' }, 'Loading…');
 
 /** @param {unknown} error @param {() => unknown} [retry] */

@@ -1,7 +1,7 @@
 // Overview: is data arriving, and if not, what needs doing?
 import { api } from './api.js';
 import { lineChart } from './chart.js';
-import { badge, card, empty, link, pageHeader, stats } from './components.js';
+import { badge, card, empty, link, notice, pageHeader, prose, stats } from './components.js';
 import { div, h } from './dom.js';
 import { bytes, compact, count, duration, number, parseTime } from './format.js';
 import { live } from './live.js';
@@ -86,6 +86,23 @@ function figures(status, activity) {
   );
 }
 
+/** Any client can send a wrong key, so this is not one of the status's problems. @param {Json[]} samples */
+function unknownKeys(samples) {
+  const total = samples[samples.length - 1].unknown_keys;
+  const recent = total - samples[0].unknown_keys;
+  const summary = `${count(total, 'request')} with an unknown or revoked key since startup`;
+  if (recent === 0) return total > 0 && div('muted', `${summary}, none in the last 15 minutes.`);
+  return notice(
+    h('strong', {}, summary),
+    div(
+      'muted',
+      prose(
+        'Their events were refused. Check the key in your SDK, or adopt a key from PostHog or Segment with `tallyman key create PROJECT --kind capture --token KEY` (for Segment, `--kind segment`).',
+      ),
+    ),
+  );
+}
+
 /** @type {import('./main.js').View} */
 export async function overviewView(signal) {
   const version = div('', '\u00a0');
@@ -110,6 +127,7 @@ export async function overviewView(signal) {
     );
     return [
       problemList(problems),
+      unknownKeys(activity.samples),
       activity.projects.length === 0 &&
         problems.length === 0 &&
         div(

@@ -90,6 +90,7 @@ int capture_unknown_key(struct err *e)
     static _Atomic uint64_t next_log_ns;
     uint64_t now_ns = os_clock_mono_ns();
 
+    metric_add(METRIC_CAPTURE_UNKNOWN_KEY, 1);
     if (now_ns >= next_log_ns) {
         next_log_ns = now_ns + UNKNOWN_KEY_LOG_NS;
         log_line(LOG_WARN, "capture",

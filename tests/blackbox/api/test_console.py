@@ -110,3 +110,12 @@ def test_activity_and_newest_first(server, workdir):
     oldest_first = [row["filename"] for row in server.get("/api/v1/deliveries", unix=True).json["deliveries"]]
     for path in ("/api/v1/deliveries?", "/api/v1/deliveries?state=verified&"):
         assert [row["filename"] for row in pages(path, "deliveries", "after")] == oldest_first[::-1]
+
+
+def test_activity_counts_requests_with_an_unknown_key(server):
+    shop = Door(server).project("shop")
+    shop.batch([shop.event()])
+    for path, body in (("/batch", {"api_key": "phc_old", "batch": [shop.event(), shop.event()]}),
+                       ("/v1/track", {"writeKey": "old", "userId": "ann", "event": "paid"})):
+        assert server.request("POST", path, json.dumps(body)).status == 401
+    assert server.get("/api/v1/activity", unix=True).json["samples"][-1]["unknown_keys"] == 2
