@@ -146,7 +146,8 @@ static const char *const telling[] = {
 };
 
 static const char *const table_functions[] = {
-    "numbers", "numbers_mt", "generateseries", "generate_series", "primes", "values",
+    "numbers", "numbers_mt", "generateseries",    "generate_series",
+    "primes",  "values",     "sqlstandardvalues", /* FROM (VALUES ...), which takes only rows and no structure */
 };
 
 static const char *const plain_types[] = {

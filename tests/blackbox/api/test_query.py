@@ -120,6 +120,11 @@ def test_small_tables(server):
     assert query(server, "select * from values('step String', 'view', 'buy')").stdout == '"step"\n"view"\n"buy"\n'
     assert query(server, "select * from VALUES('a UInt8, b Decimal(9, 2)', (1, 2))").stdout == '"a","b"\n1,2\n'
     assert query(server, "select * from values((1, 'a'))").stdout == '"c1","c2"\n1,"a"\n'
+    assert query(server, "select * from (VALUES ('x', 3), ('y', 4)) t(a, b)").stdout == '"a","b"\n"x",3\n"y",4\n'
+    for form in ("(VALUES ('{}'), ('a'))", "SQLStandardValues('{}', 'a')"):  # a row is never read as a structure
+        row = "x String DEFAULT hostName()"
+        assert query(server, "select * from " + form.format(row)).stdout == f'"c1"\n"{row}"\n"a"\n'
+    assert "ACCESS_DENIED" in query(server, "select * from (VALUES (hostName()))", check=1).stderr
     for structure in ("'x String DEFAULT hostName()'", "'x DEFAULT(hostName())'", "'x String' AS y", "s",
                       "concat('x ', 'String')", "'x String /* */'"):
         for form in ("select * from {}", "select 'a' in {}"):
