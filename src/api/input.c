@@ -137,7 +137,7 @@ static int read_value(const struct field *f, enum json_type type, struct input *
 int fields_refuse_name(const struct field *fields, enum field_place in, const char *noun,
                        struct slice name, struct err *e)
 {
-    char text[220];
+    char text[240];
     struct buf list = {.ptr = text, .cap = sizeof text, .limit = sizeof text};
 
     for (const struct field *f = fields; f != NULL && f->name != NULL; f++) {

@@ -125,12 +125,11 @@ static bool put_named_table(struct buf *csv, const struct field *tables, struct 
     return false;
 }
 
-int report_csv_print(const struct command *c, const struct operation *report, struct slice body,
+int report_csv_print(const struct command *c, const struct field *tables, struct slice body,
                      const char *table, bool spreadsheet)
 {
     struct buf csv = {0}, safe = {0};
-    bool found =
-        put_named_table(&csv, report->output, body, table != NULL ? table : report->output->name);
+    bool found = put_named_table(&csv, tables, body, table != NULL ? table : tables->name);
     int code = EXIT_DONE;
 
     if (spreadsheet) {

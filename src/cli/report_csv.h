@@ -4,9 +4,9 @@
 
 #include "cli/command.h"
 
-/* `body` is a response of the operation `report`. A NULL table is the first one. Reports errors
+/* `tables` points at the first of them among the fields of the response `body`. A NULL table is the first one. Reports errors
  * and returns an exit code. */
-int report_csv_print(const struct command *c, const struct operation *report, struct slice body,
+int report_csv_print(const struct command *c, const struct field *tables, struct slice body,
                      const char *table, bool spreadsheet);
 
 #endif

@@ -4,6 +4,7 @@
 
 #include "cli/command_form.h"
 #include "cli/report_csv.h"
+#include "cli/report_warnings.h"
 #include "cli/verbs.h"
 
 static bool is_unused(const struct field *column, struct slice rows)
@@ -43,36 +44,26 @@ static bool has_text(struct slice object, const char *name)
     return json_member(object, slice_cstr(name), &value) && json_type_of(value) == JSON_STRING;
 }
 
-static void print_warnings(struct slice body)
+/* Prints a trend's totals, and after them the values beyond the limit as one row. */
+static bool print_with_rest(const struct field *members, struct slice totals, struct slice rest)
 {
-    struct slice list = api_text(body, "exclusions");
-    struct json_iter kinds = json_iter_array(list.len != 0 ? list : SLICE("[]"));
-    struct slice share, kind, hint = api_text(body, "hint");
-    char excluded[64] = "";
+    struct slice count = api_text(rest, "values");
+    struct buf rows = {0};
 
-    if (has_text(body, "hint")) {
-        output_error("analyze", "%.*s", (int)hint.len, hint.ptr);
-    }
-    while (json_next_element(&kinds, &kind) && kind.len > 2) {
-        size_t used = strlen(excluded);
-
-        (void)snprintf(excluded + used, sizeof excluded - used, "%s%.*s", used != 0 ? ", " : "",
-                       (int)kind.len - 2, kind.ptr + 1);
-    }
-    if (excluded[0] != '\0') {
-        output_error("analyze", "the project's exclusions apply: %s", excluded);
-    }
-    if (json_member(body, SLICE("sample_share"), &share) && !slice_eq(share, SLICE("1"))) {
-        output_error("analyze",
-                     "the counts are estimates from a sample of %.3g%% of the persons; --exact "
-                     "counts all, if that fits the time limit",
-                     100 * strtod(share.ptr, NULL));
-    }
+    buf_put(&rows, totals.ptr, totals.len - 1);
+    buf_printf(&rows, ",{\"value\":\"(%.*s more)\",\"persons\":null,%.*s]", (int)count.len,
+               count.ptr, (int)rest.len - 1, rest.ptr + 1);
+    bool ok = !rows.failed && print_list(members, buf_slice(&rows), "value");
+    buf_free(&rows);
+    return ok;
 }
 
 static bool print_analysis(const struct operation *report, struct slice body)
 {
     const struct field *first = report->output;
+    struct slice rest = api_text(body, "rest");
+    /* In a pipe, a script would take that row for a value. */
+    bool shows_rest = slice_starts(rest, SLICE("{")) && output_is_terminal(1);
     bool ok = true;
 
     for (const struct field *list = first; ok && list->type == FIELD_OBJECTS; list++) {
@@ -83,7 +74,11 @@ static bool print_analysis(const struct operation *report, struct slice body)
                            json_type_of(value) != JSON_NULL;
 
         output_put(list != first ? SLICE("\n") : SLICE(""));
-        ok = print_list(list->members, rows, broken_down ? "value" : NULL);
+        if (shows_rest && broken_down && list != first) {
+            ok = print_with_rest(list->members, rows, rest);
+        } else {
+            ok = print_list(list->members, rows, broken_down ? "value" : NULL);
+        }
     }
     return ok;
 }
@@ -126,7 +121,7 @@ static const struct arg_option traffic_options[] = {
 #define FORMAT_OPTIONS (traffic_options + 1)
 
 /* Scripts may rely on the lines of a pipe, which end with the events. */
-static bool print_traffic(struct slice body)
+static bool print_traffic(struct slice body, struct buf *cut_lists)
 {
     bool ok = true, all = print_all || output_is_terminal(1);
 
@@ -141,6 +136,7 @@ static bool print_traffic(struct slice body)
         } else if (value.len > 2) {
             output_put(SLICE("\n"));
             ok = print_list(f->members, value, f->name);
+            report_note_cut_list(cut_lists, body, f->name);
         }
         if (all && strcmp(f->name, "previous") == 0) {
             print_rates(body);
@@ -152,9 +148,21 @@ static bool print_traffic(struct slice body)
     return ok;
 }
 
+/* The field of the response's first table. */
+static const struct field *first_table(const struct operation *report, struct slice body)
+{
+    for (const struct field *f = report->output; f->name != NULL; f++) {
+        if (strcmp(f->name, "persons") == 0 && has_number(body, "persons_total")) {
+            return f;
+        }
+    }
+    return report->output;
+}
+
 static int print_report(const struct command *c, struct slice body, bool as_csv)
 {
     const struct operation *report = c->op;
+    struct buf cut_lists = {0};
     bool ok = true;
     int code = EXIT_DONE;
 
@@ -170,14 +178,29 @@ static int print_report(const struct command *c, struct slice body, bool as_csv)
     if (report == NULL || !command_matches(report, "analyze", NULL)) {
         ok = false;
     } else if (as_csv) {
-        code = report_csv_print(c, report, body, table, strcmp(format, "spreadsheet") == 0);
+        code = report_csv_print(c, first_table(report, body), body, table,
+                                strcmp(format, "spreadsheet") == 0);
+        report_note_cut_list(&cut_lists, body, table != NULL ? table : "");
+    } else if (has_number(body, "persons_total")) {
+        ok = command_print_table(first_table(report, body)->members, api_text(body, "persons"));
     } else {
-        ok = strcmp(report->id, "get-traffic") == 0 ? print_traffic(body)
+        ok = strcmp(report->id, "get-traffic") == 0 ? print_traffic(body, &cut_lists)
                                                     : print_analysis(report, body);
     }
-    print_warnings(body);
+    report_print_warnings(body, buf_slice(&cut_lists));
+    buf_free(&cut_lists);
     query_warn_if_stale(c, api_text(body, "delivery"));
     return ok ? code : command_fail(c, EXIT_FAILED, "the server's response is malformed");
+}
+
+static bool lists_persons(struct command *c)
+{
+    for (const struct field *f = c->op->input; f->name != NULL; f++) {
+        if (strcmp(f->name, "list_persons") == 0) {
+            return command_has(c, f->name) && strcmp(*command_value(c, f->name), "true") == 0;
+        }
+    }
+    return false;
 }
 
 static int run_report(struct command *c)
@@ -195,6 +218,9 @@ static int run_report(struct command *c)
     }
     if (c->json && !as_csv) {
         return command_run(c);
+    }
+    if (as_csv && lists_persons(c)) {
+        command_default(c, "persons_limit", "10000");
     }
     int code = command_send(c, &response);
     if (code == EXIT_DONE) {

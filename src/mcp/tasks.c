@@ -18,13 +18,16 @@ static const struct task tasks[] = {
      "referrers, campaigns, countries, devices and events.",
      .operation = "get-traffic"},
     {"tallyman_trend", "Count events over time",
-     "Count events and persons for each hour, day, week or month, optionally by a property.",
+     "Count events and persons for each hour, day, week or month, optionally by a property. "
+     "list_persons names them.",
      .operation = "get-trend", "points"},
     {"tallyman_funnel", "Measure a funnel",
-     "Count the persons who send a series of events in order, optionally by a property.",
+     "Count the persons who send a series of events in order, optionally by a property. "
+     "list_persons names them.",
      .operation = "get-funnel", "steps"},
     {"tallyman_retention", "Measure retention",
-     "Group persons by when they first sent an event in the period, and count those who come back.",
+     "Group persons by when they first sent an event in the period, and count those who come back. "
+     "list_persons names them.",
      .operation = "get-retention", "cohorts"},
     {"tallyman_person", "Find a person",
      "Find persons by id, email or name, with their profiles and ids. For a person's events, "
@@ -142,8 +145,12 @@ void task_shape_result(const struct task *t, struct buf *body)
     struct buf result = {0};
     uint64_t omitted = 0;
 
-    if (t->rows == NULL || body->failed || (!t->only_rows && whole.len <= TASK_RESULT_BYTES) ||
-        !json_member(whole, slice_cstr(t->rows), &rows)) {
+    if (t->rows == NULL || body->failed || (!t->only_rows && whole.len <= TASK_RESULT_BYTES)) {
+        return;
+    }
+    /* With list_persons, a report's own rows are empty. */
+    bool lists_persons = json_member(whole, SLICE("persons_total"), &rows);
+    if (!json_member(whole, slice_cstr(lists_persons ? "persons" : t->rows), &rows)) {
         return;
     }
     struct slice rest = slice_from(whole, (size_t)(rows.ptr - whole.ptr) + rows.len);

@@ -203,13 +203,25 @@ static int check_update(struct call *call, struct err *e)
     return 0;
 }
 
+/* Those that the project has after this request, as a JSON array. */
+static struct slice new_page_groups(const struct call *call)
+{
+    const struct project *project = call_project(call);
+
+    if (call_input(call, "page_groups")->given) {
+        return call_input(call, "page_groups")->text;
+    }
+    return slice_cstr(project != NULL && project->page_groups != NULL ? project->page_groups
+                                                                      : "[]");
+}
+
 static int save_exclusions(struct call *call, struct err *e)
 {
-    struct slice rules = call_input(call, "exclude")->text;
+    struct slice rules = call_input(call, "exclude")->text, groups = new_page_groups(call);
     struct buf conditions[EXCLUSION_COUNT] = {{0}};
     size_t length = 0;
     int r = rules.len <= EXCLUSIONS_BYTES_MAX
-                ? filter_read_exclusions(call, rules, conditions, e)
+                ? filter_read_exclusions(call, rules, &groups, conditions, e)
                 : err_set(e, ERR_INVALID_REQUEST, "exclude can have at most %d bytes",
                           EXCLUSIONS_BYTES_MAX);
 

@@ -32,8 +32,6 @@ enum { REPORT_MANY_PARTS = 1, REPORT_NO_PAUSES = 2, REPORT_VARIANTS = 4 };
 struct query_report {
     /* With exclusions, these define `parts` from `all_parts`, the second for single events. */
     struct slice kept_parts, kept_events;
-    /* Optional. If this search of `parts` finds no row, the second can replace on_events. */
-    struct slice random_id_search, without_random_ids;
     struct slice period;                    /* more of the WITH clause */
     struct slice on_events;                 /* empty: on_parts, with each event as a part */
     struct slice on_parts;                  /* empty if the session table cannot serve */

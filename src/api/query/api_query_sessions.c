@@ -102,27 +102,6 @@ void query_report_put(struct buf *sql, const struct query_report *report,
     buf_free(&columns);
 }
 
-/* The sign of a random ID has no property column, so a report reads it only if it must. */
-static void skip_random_ids_if_none(struct manage_query *q, const struct session_source *source)
-{
-    struct query_report *report = q->report;
-    const struct query_report search = {.period = report->period,
-                                        .on_parts = report->random_id_search,
-                                        .columns = report->random_id_search,
-                                        .share = 1};
-    struct buf sql = {0};
-    struct slice rows;
-
-    if (search.on_parts.len == 0 || source->sql.len == 0) {
-        return;
-    }
-    query_report_put(&sql, &search, source);
-    if (try_stored(q, &sql, source) && q->code == 0 &&
-        json_member(buf_slice(&q->body), SLICE("rows"), &rows) && slice_eq(rows, SLICE("0"))) {
-        report->on_events = report->without_random_ids;
-    }
-}
-
 /* An external server's views, or its readers' rights, can be those of an earlier release. */
 static bool give_up_view(struct manage_query *q)
 {
@@ -206,7 +185,6 @@ static void run_report(struct manage_query *q)
     /* A view would hide _shard_num. */
     report->uses_view = !report->on_shards && os_clock_mono_ns() >= view_retry_ns;
     report->share = choose_share(&source, period.events_max * source.threads);
-    skip_random_ids_if_none(q, &source);
     run_report_once(q, &source);
     if (!report->exact && !report->is_small && was_too_large(q)) {
         report->share *= RETRY_SHARE;

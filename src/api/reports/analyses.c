@@ -16,11 +16,17 @@ SQL_FILE(analyses_sql, "src/api/reports/analyses.sql");
 #define STEPS_MAX               10
 #define TREND_INTERVALS_MAX     1000
 #define RETENTION_INTERVALS_MAX 100
-#define VALUES_MAX              32           /* of a statement */
+#define VALUES_MAX              40           /* of a statement */
+#define VIEWS_LOOK_BACK_S       86400        /* as in {{viewed pages}} */
 #define LOOK_BACK_S             (31 * 86400) /* as in {{attributed}} */
 
 enum cohort { COHORT_FIRST_IN_PERIOD, COHORT_FIRST_EVER };
 static const char *const cohorts[] = {"first_in_period", "first_ever", NULL};
+
+enum measure { MEASURE_PERSONS, MEASURE_EVENTS, MEASURE_SUM, MEASURE_MEAN };
+static const char *const measures[] = {"persons", "events", "sum", "mean", NULL};
+static const char *const rankings[] = {"{{by persons}}", "{{by events}}", "{{by sum}}",
+                                       "{{by mean}}"};
 
 enum source { SOURCE_EVENTS, SOURCE_EVENTS_OF_PARTS, SOURCE_PARTS };
 
@@ -28,8 +34,12 @@ struct writer {
     struct call *call;
     enum source source;
     bool needs_events, needs_each_event, needs_paths, needs_pages; /* for the properties so far */
-    const char *session_value; /* the SQL of a breakdown by the session's origin, or NULL */
-    struct buf value, profile_value, conditions;
+    bool needs_viewed_pages, needs_ids;
+    bool may_match_errors; /* only they can have a random ID, whose sign has no property column */
+    bool first_is_view, last_is_view; /* of the event names so far */
+    const char *session_value;        /* the SQL of a breakdown by the session's origin, or NULL */
+    struct buf value, profile_value, summed, conditions;
+    struct buf choice;  /* the condition of a list of persons; empty for a report */
     struct buf matches; /* the events of a part that have one of the names */
 };
 
@@ -40,7 +50,7 @@ static const struct {
 } usual_properties[] = {{"$current_url", "url", false},
                         {"$referrer", "sent_referrer", false},
                         {"$pathname", "pathname", true},
-                        {"$page", "page_group(page)", true},
+                        {"$page", "page", true},
                         {"$host", "host", true},
                         {"$referring_domain", "referring_domain", true},
                         {"$browser", "browser", true},
@@ -51,16 +61,53 @@ static const struct {
                         {"utm_medium", "utm_medium", true},
                         {"utm_campaign", "utm_campaign", true}};
 
+static const struct sql_value session_values[] = {
+    {"$session_channel", .sql = "{{channel}}"},
+    {"$session_referrer", .sql = "{{origin's owner}}"},
+    {"$session_campaign", .sql = "utm_campaign"},
+    {"$session_source", .sql = "utm_source"},
+    {"$session_medium", .sql = "utm_medium"},
+    {0}};
+
 static const char *session_value_of(struct slice key)
 {
-    if (slice_eq(key, SLICE("$session_channel"))) {
-        return "{{channel}}";
+    const struct sql_value *v = session_values;
+
+    while (v->name != NULL && !slice_eq(key, slice_cstr(v->name))) {
+        v++;
     }
-    return slice_eq(key, SLICE("$session_referrer")) ? "{{origin's owner}}" : NULL;
+    return v->sql;
+}
+
+/* The column with the original of a property that page groups rename, or else NULL. */
+static const char *page_column_of(struct slice key)
+{
+    if (slice_eq(key, SLICE("$page"))) {
+        return "page";
+    }
+    return slice_eq(key, SLICE("$pathname")) ? "pathname" : NULL;
+}
+
+static void put_page(struct writer *w, struct buf *sql, struct slice key, bool of_view)
+{
+    bool is_path = slice_eq(key, SLICE("$pathname"));
+    bool grouped = call_project(w->call)->page_groups != NULL;
+    bool only_if_viewed = !of_view && caller_is_viewer(w->call->caller);
+    const char *name = "page_group(page)";
+
+    if (is_path) {
+        name = grouped ? "{{grouped path}}" : "pathname";
+    }
+    w->needs_paths |= is_path;
+    w->needs_pages |= !is_path || grouped;
+    w->needs_viewed_pages |= only_if_viewed;
+    sql_expand(sql, only_if_viewed ? "{{page if viewed}}" : name,
+               &(struct sql_scope){analyses_sql, SQL_VALUES({"page or path", .sql = name}), NULL});
 }
 
 /* Those with a column are the ones that the traffic report shows to every viewer. */
-static int put_property(struct writer *w, struct buf *sql, struct slice key, struct err *e)
+static int put_property(struct writer *w, struct buf *sql, struct slice key, bool of_view,
+                        struct err *e)
 {
     size_t i = 0, count = sizeof usual_properties / sizeof *usual_properties;
 
@@ -73,19 +120,21 @@ static int put_property(struct writer *w, struct buf *sql, struct slice key, str
     }
     bool has_column = i < count && usual_properties[i].has_column;
     w->needs_events |= !has_column;
-    w->needs_paths |= slice_eq(key, SLICE("$pathname"));
-    w->needs_pages |= slice_eq(key, SLICE("$page"));
     if (i == count) {
         filter_put_property(sql, "properties", key);
-    } else if (slice_eq(key, SLICE("$pathname")) && call_project(w->call)->page_groups != NULL) {
-        w->needs_pages = true; /* a pattern may match only with the fragment */
-        buf_put_cstr(sql, "if(page_group(page) = page, pathname, page_group(page))");
+    } else if (page_column_of(key) != NULL) {
+        put_page(w, sql, key, of_view);
     } else {
         buf_put_cstr(sql, usual_properties[i].alias);
     }
     return has_column ? 0
                       : analysis_refuse_viewer(
                             w->call, "a property that the traffic report does not list", e);
+}
+
+static bool is_view(struct slice name)
+{
+    return slice_eq(name, SLICE("$pageview")) || slice_eq(name, SLICE("$screen"));
 }
 
 /* Names are those of the catalog, and PostHog's names of views also match Segment's calls. Without
@@ -98,7 +147,7 @@ static void put_name(struct buf *sql, enum source source, struct slice name)
         buf_put_cstr(sql, all);
         return;
     }
-    if (slice_eq(name, SLICE("$pageview")) || slice_eq(name, SLICE("$screen"))) {
+    if (is_view(name)) {
         buf_printf(sql, "if(type = '%s', %s, ", name.ptr[1] == 'p' ? "page" : "screen", all);
     } else {
         buf_put_char(sql, '(');
@@ -110,6 +159,11 @@ static void put_name(struct buf *sql, enum source source, struct slice name)
 
 static void put_event(struct writer *w, struct slice name)
 {
+    w->may_match_errors |= name.ptr == NULL || slice_eq(name, SLICE("$exception"));
+    w->last_is_view = is_view(name);
+    if (w->matches.len == 0) {
+        w->first_is_view = w->last_is_view;
+    }
     put_name(&w->conditions, w->source, name);
     /* The name of a Segment page call can be its path. */
     if (name.len != 0 && name.ptr[0] == '/' && caller_is_viewer(w->call->caller) &&
@@ -137,29 +191,55 @@ static int put_filters(struct writer *w, struct slice filters, struct err *e)
         struct buf property = {0};
 
         r = filter_read_name(w->call, &name, e);
-        r = r != 0 ? r : put_property(w, &property, name, e);
+        r = r != 0 ? r : put_property(w, &property, name, w->last_is_view, e);
         buf_put_char(&property, '\0');
         buf_put_cstr(&w->conditions, w->source == SOURCE_PARTS ? " * " : " AND ");
         w->conditions.failed |= property.failed;
-        struct filter f = {.subject = property.failed ? "" : property.ptr};
+        struct filter f = {
+            .subject = property.failed ? "" : property.ptr,
+            .others = {analysis_matches_original_paths(w->call) ? page_column_of(name) : NULL}};
         r = r != 0 ? r : filter_put(w->call, &w->conditions, &f, test, e);
         buf_free(&property);
     }
     return r;
 }
 
-/* `more` has the report, its `extra`, the names that w->conditions defines, and the condition that
- * a row is needed. */
+/* A breakdown describes the first event name. */
+static int put_breakdown(struct writer *w, struct err *e)
+{
+    const struct input *breakdown = call_input(w->call, "breakdown");
+
+    if (breakdown->given && w->session_value == NULL) {
+        return put_property(w, &w->value, breakdown->text, w->first_is_view, e);
+    }
+    buf_put_cstr(&w->value, "''");
+    return 0;
+}
+
+/* `more` has the report, its list of persons, the names that w->conditions defines, and the
+ * condition that a row is needed. */
 static int write_statement(struct writer *w, const struct sql_value *more, struct err *e)
 {
+    if (put_breakdown(w, e) != 0) {
+        return e->code;
+    }
     struct query_report *out = &((struct analysis *)w->call->state)->report;
     bool by_profile = w->profile_value.len != 0, by_session = w->session_value != NULL;
     bool on_events = w->source == SOURCE_EVENTS, unfolded = w->source == SOURCE_EVENTS_OF_PARTS;
     /* ClickHouse cannot send a time before 1973 to a shard. */
     bool has_beginning = out->since_s > SESSION_TIME_MIN;
+    char limit[24];
+
+    (void)snprintf(limit, sizeof limit, "%lld",
+                   (long long)call_input(w->call, "persons_limit")->number);
     struct sql_value values[VALUES_MAX] = {
-        {"has a random ID", .sql = "0"}, /* only for without_random_ids */
-        {"matches", .text = &w->matches},
+        {"has a random ID", .sql = "0"}, /* skipped below if the report may match errors */
+        {"result", .sql = w->choice.len != 0 ? "{{its persons}}" : "{{report}}"},
+        {"is chosen", .text = &w->choice},
+        {"persons limit", .sql = limit},
+        {"extra", w->needs_ids ? "distinct_id" : "''", w->summed.len != 0 ? &w->summed : NULL},
+        {"last ID", .sql = w->needs_ids ? "argMax(extra, micros)" : "''"},
+        {"for a viewer", .sql = w->needs_viewed_pages ? "{{viewed pages}}\n" : ""},
         {"source", .sql = on_events ? "{{from events}}" : "{{from parts}}"},
         {"sessions", .sql = by_session ? "{{attributed}}" : ""},
         {"matched", .sql = by_session ? "attributed" : "selected"},
@@ -176,7 +256,7 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
                          : ""},
         {"delay", .sql = unfolded ? "delay" : "0"},
         {"and the page",
-         .sql = w->needs_pages || out->kept_parts.len != 0 ? ",\n{{page}} AS page" : ""},
+         .sql = w->needs_pages || out->kept_parts.len != 0 ? ",\n{{page aliases}}" : ""},
         {"and the session", .sql = by_session ? ", session_key" : ""},
         {"and paths", .sql = w->needs_paths ? ", pathnames AS pathname" : ""},
         {"and pages", .sql = w->needs_pages ? ", pages AS page" : ""}};
@@ -188,15 +268,10 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
         }
     }
     struct slice *sql = on_events ? &out->on_events : &out->on_parts;
-    const char *whole = "{{source}}\n{{sessions}}\n{{report}}";
-    int r = analysis_write(w->call, analyses_sql, whole, values + 1, sql, e);
+    int r = analysis_write(w->call, analyses_sql,
+                           "{{for a viewer}}{{source}}\n{{sessions}}\n{{result}}",
+                           w->may_match_errors ? values + 1 : values, sql, e);
 
-    if (r == 0 && w->needs_events && !by_session) {
-        r = analysis_write(w->call, analyses_sql, whole, values, &out->without_random_ids, e);
-        r = r != 0 ? r
-                   : analysis_write(w->call, analyses_sql, "{{search for random IDs}}", values,
-                                    &out->random_id_search, e);
-    }
     out->columns = *sql;
     out->joins_parts = by_session;
     return r;
@@ -207,23 +282,22 @@ static int write_trend(struct writer *w, struct err *e)
     const struct input *sum = call_input(w->call, "sum");
     bool many = w->profile_value.len != 0 ||
                 (call_input(w->call, "breakdown")->given && w->source != SOURCE_PARTS);
-    struct buf summed = {0};
 
-    if (sum->given) {
+    if (sum->given && !w->needs_ids) {
         w->needs_events = true;
-        filter_put_property(&summed, "properties", sum->text);
+        filter_put_property(&w->summed, "properties", sum->text);
     }
     put_event(w, optional_text(w->call, "event"));
     int r = put_filters(w, call_input(w->call, "filters")->text, e);
     buf_put_cstr(&w->conditions, " AS hits");
     const struct sql_value *more = SQL_VALUES(
-        {"report", .sql = "{{trend}}"}, {"condition names", .sql = "hits"},
-        {"any condition", .sql = "hits > 0"}, {"extra", "''", sum->given ? &summed : NULL},
+        {"report", .sql = "{{trend}}"}, {"its persons", .sql = "{{persons of a trend}}"},
+        {"condition names", .sql = "hits"}, {"any condition", .sql = "hits > 0"},
+        {"ranking", .sql = rankings[call_input(w->call, "rank_by")->number]},
+        {"rest row", .sql = analysis_breakdown(w->call) != NULL ? "{{figures of the rest}}" : "[]"},
         {"adds up", .sql = sum->given ? "1" : "0"},
         {"counts", .sql = many ? "{{counts of the top values}}" : "{{counts of all values}}"});
-    r = r != 0 ? r : write_statement(w, more, e);
-    buf_free(&summed);
-    return r;
+    return r != 0 ? r : write_statement(w, more, e);
 }
 
 static int write_funnel(struct writer *w, struct err *e)
@@ -255,15 +329,14 @@ static int write_funnel(struct writer *w, struct err *e)
     buf_put_cstr(&w->conditions, ")) AS steps");
     (void)snprintf(window, sizeof window, "%lld",
                    (long long)call_input(w->call, "window_seconds")->number);
-    bool lists = call_input(w->call, "list_dropped")->number != 0;
+    w->needs_ids |= call_input(w->call, "list_dropped")->number != 0;
     bool broken_down = analysis_breakdown(w->call) != NULL;
     const struct sql_value *more = SQL_VALUES(
         {"values by start", .sql = broken_down ? "groupArrayIf((tick, value), s = 0)" : "[]"},
         {"value of the attempt", .sql = broken_down ? "{{value at the counted start}}" : "''"},
-        {"report", .sql = "{{funnel}}"}, {"condition names", .sql = "steps"},
-        {"any condition", .sql = "steps > 0"}, {"extra", .sql = lists ? "distinct_id" : "''"},
-        {"last ID", .sql = lists ? "argMax(extra, micros)" : "''"}, {"step names", .text = &names},
-        {"step tests", .text = &tests}, {"window", .sql = window});
+        {"report", .sql = "{{funnel}}"}, {"its persons", .sql = "{{persons of a funnel}}"},
+        {"condition names", .sql = "steps"}, {"any condition", .sql = "steps > 0"},
+        {"step names", .text = &names}, {"step tests", .text = &tests}, {"window", .sql = window});
     r = r != 0 ? r : write_statement(w, more, e);
     buf_free(&names);
     buf_free(&tests);
@@ -295,7 +368,8 @@ static int write_retention(struct writer *w, struct err *e)
     put_event(w, again.ptr != NULL ? again : first);
     buf_put_cstr(&w->conditions, " AS came_back");
     const struct sql_value *more = SQL_VALUES(
-        {"report", .sql = "{{retention}}"}, {"extra", .sql = "''"},
+        {"report", .sql = "{{retention}}"},
+        {"its persons", .sql = "{{persons of a retention table}}"},
         {"condition names", .sql = "began_with, started, came_back"},
         {"any condition", .sql = "began_with > 0 OR came_back > 0"},
         {"first event starts",
@@ -311,22 +385,16 @@ static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
     const struct input *breakdown = call_input(w->call, "breakdown");
     const struct input *by_profile = call_input(w->call, "person_breakdown");
     struct query_report *report = &((struct analysis *)w->call->state)->report;
-    int r = 0;
 
     if (breakdown->given && by_profile->given) {
         return err_set(e, ERR_INVALID_REQUEST, "give either breakdown or person_breakdown");
     }
     w->session_value = breakdown->given ? session_value_of(breakdown->text) : NULL;
     w->needs_each_event |= w->session_value != NULL;
-    if (breakdown->given && w->session_value == NULL) {
-        r = put_property(w, &w->value, breakdown->text, e);
-    } else {
-        buf_put_cstr(&w->value, "''");
-    }
     if (by_profile->given) {
         filter_put_property(&w->profile_value, "profile", by_profile->text);
     }
-    r = r != 0 ? r : writer(w, e);
+    int r = writer(w, e);
     if (r == 0 && w->source == SOURCE_EVENTS && !w->matches.failed) {
         const char *copy = arena_copy(w->call->arena, buf_slice(&w->matches));
 
@@ -334,6 +402,7 @@ static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
     }
     buf_free(&w->value);
     buf_free(&w->profile_value);
+    buf_free(&w->summed);
     buf_free(&w->conditions);
     buf_free(&w->matches);
     return r;
@@ -344,6 +413,8 @@ static int query_with(struct call *call, write_fn *writer, int64_t intervals_max
     struct writer w = {.call = call, .source = SOURCE_EVENTS};
     int r = analysis_begin(call, intervals_max, 1, e);
 
+    r = r != 0 ? r : analysis_choose_persons(call, &w.choice, e);
+    w.needs_ids = w.choice.len != 0;
     r = r != 0 ? r : write_for_source(&w, writer, e);
     if (r == 0 && !w.needs_events) {
         bool each_event = w.needs_each_event || w.needs_paths || w.needs_pages;
@@ -354,12 +425,25 @@ static int query_with(struct call *call, write_fn *writer, int64_t intervals_max
     struct query_report *report = &((struct analysis *)call->state)->report;
     if (report->joins_parts && report->since_s > SESSION_TIME_MIN) {
         report->since_s -= LOOK_BACK_S;
+    } else if (w.needs_viewed_pages && report->since_s > SESSION_TIME_MIN) {
+        report->since_s -= VIEWS_LOOK_BACK_S;
     }
+    /* A shard cannot look up all shards' views while it reads its events. */
+    if (w.needs_viewed_pages) {
+        report->on_events = SLICE("");
+    }
+    buf_free(&w.choice);
     return r != 0 ? r : analysis_run(call, e);
 }
 
 static int query_trend(struct call *call, struct err *e)
 {
+    const struct input *measure = call_input(call, "rank_by");
+
+    if (measure->number >= MEASURE_SUM && !call_input(call, "sum")->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "rank_by %s needs a property in sum",
+                       measure->text.ptr);
+    }
     return query_with(call, write_trend, TREND_INTERVALS_MAX, e);
 }
 
@@ -389,9 +473,16 @@ static int query_retention(struct call *call, struct err *e)
     FIELD(OBJECT, "filters", "Properties that " event " must have: {\"plan\":\"pro\"}. "           \
           FILTER_FORMS ". $page is the page of the traffic report", .optional = true),             \
     NAME_FIELD("breakdown", "A property of " event " by which to split the result. "               \
-               "$session_channel and $session_referrer are those of its session"),                 \
+               "$session_channel, $session_referrer, $session_campaign, $session_source and "      \
+               "$session_medium are those of its session"),                                        \
     TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS, EXACT_FIELD,                   \
     PERSON_FILTERS_FIELD, NAME_FIELD("person_breakdown", "Like breakdown, for a profile value")
+#define LIST_INPUT_FIELDS                                                                          \
+    FIELD(BOOL, "list_persons", "Instead of the report, list the persons behind one of its "       \
+          "numbers", .optional = true),                                                            \
+    FIELD(INT, "persons_limit", "Maximum number of persons listed", .min = 1, .max = 10000,        \
+          .fallback = "100"),                                                                      \
+    NAME_FIELD("value", "List only the persons with this breakdown value")
 #define VALUE_FIELD \
     FIELD(TEXT, "value", "The breakdown property as text; empty if it is not set", .nullable = true)
 #define START_FIELD FIELD(TEXT, "start", "The interval's first day, or for an hour its local time")
@@ -403,8 +494,23 @@ static int query_retention(struct call *call, struct err *e)
 #define CLOSING_FIELDS                                                                             \
     FIELD(INT, "breakdown_values", "How many values there are, including those beyond the limit"), \
     FIELD(TEXT, "hint", "Set if an event counts nobody, as after a typo", .nullable = true),       \
-    STATEMENT_FIELDS
+    STATEMENT_FIELDS,                                                                              \
+    FIELD(OBJECTS, "persons", "With list_persons, which leaves the other lists empty. Those with " \
+          "a profile come first", .members = person, .optional = true),                            \
+    FIELD(INT, "persons_total", "With list_persons, the number as in the report", .optional = true)
 
+static const struct field person[] = {
+    FIELD(TEXT, "distinct_id", "That of the person's latest matching event"),
+    FIELD(TEXT, "name", "From the profile, or empty"),
+    FIELD(TEXT, "email", "From the profile, or empty"),
+    FIELD(TEXT, "person_id", "The person's UUID, as in the view person_events"),
+    {0}};
+static const struct field rest[] = {
+    FIELD(INT, "values", "How many values are beyond the limit"),
+    FIELD(INT, "events", "Their events"),
+    FIELD(NUMBER, "sum", "As in totals", .nullable = true),
+    FIELD(NUMBER, "mean", "As in totals", .nullable = true),
+    {0}};
 static const struct field point[] = {VALUE_FIELD, START_FIELD, COUNT_FIELDS, {0}};
 static const struct field total[] = {VALUE_FIELD, COUNT_FIELDS, {0}};
 static const struct field step[] = {
@@ -435,12 +541,18 @@ const struct operation analyses_operations[] = {
     {ANALYSIS("trend", query_trend), .summary = "Count events and persons over time",
      .input = FIELDS(NAME_FIELD("event", "An event name; the default is all events"),
                      INTERVAL_FIELD, SELECTION_FIELDS("the event"),
-                     NAME_FIELD("sum", "A property to add up and average, such as revenue")),
+                     NAME_FIELD("sum", "A property to add up and average, such as revenue"),
+                     FIELD(TEXT, "rank_by", "The measure that chooses and orders the breakdown "
+                           "values", .choices = measures, .fallback = "persons"),
+                     LIST_INPUT_FIELDS,
+                     NAME_FIELD("start", "List only the persons of the point with this start")),
      .output = FIELDS(FIELD(OBJECTS, "points", "Every interval of each value", .members = point),
-                      FIELD(OBJECTS, "totals", "The whole period, most persons first",
+                      FIELD(OBJECTS, "totals", "The whole period, in the order of rank_by",
                             .members = total),
                       FIELD(INT, "not_numbers", "How many values of the property in sum were "
                             "left out because they are not numbers"),
+                      FIELD(OBJECT, "rest", "The totals of all values beyond the limit, if any",
+                            .members = rest, .nullable = true),
                       CLOSING_FIELDS)},
     {ANALYSIS("funnel", query_funnel), .summary = "Count the persons who take steps in order",
      .input = FIELDS(FIELD(TEXTS, "steps", "Two or more event names, in order", .max = STEPS_MAX),
@@ -449,7 +561,12 @@ const struct operation analyses_operations[] = {
                      FIELD(INT, "window_seconds", "The time allowed for all steps",
                            .min = 1, .max = 366 * 86400, .fallback = "1209600"),
                      SELECTION_FIELDS("the first step"),
-                     FIELD(BOOL, "list_dropped", "Name persons who dropped out", .optional = true)),
+                     FIELD(BOOL, "list_dropped", "Name persons who dropped out", .optional = true),
+                     LIST_INPUT_FIELDS,
+                     FIELD(INT, "step", "List those who reached this step; the default is the last",
+                           .min = 1, .max = STEPS_MAX, .optional = true),
+                     FIELD(BOOL, "dropped", "List those who reached only the step before it",
+                           .optional = true)),
      .output = FIELDS(FIELD(OBJECTS, "steps", "Every step of each value", .members = step),
                       CLOSING_FIELDS)},
     {ANALYSIS("retention", query_retention), .summary = "Count the persons who come back",
@@ -458,7 +575,11 @@ const struct operation analyses_operations[] = {
                      INTERVAL_FIELD, SELECTION_FIELDS("the starting event"),
                      FIELD(TEXT, "cohort", "first_ever leaves out those who sent the event before "
                            "the period, and filters their first one",
-                           .choices = cohorts, .fallback = "first_in_period")),
+                           .choices = cohorts, .fallback = "first_in_period"),
+                     LIST_INPUT_FIELDS,
+                     NAME_FIELD("start", "List only the persons of the cohort with this start"),
+                     FIELD(INT, "returned", "List only those who came back this many intervals "
+                           "later", .max = RETENTION_INTERVALS_MAX, .optional = true)),
      .output = FIELDS(FIELD(OBJECTS, "cohorts", "Those with any persons, for each value",
                             .members = cohort),
                       CLOSING_FIELDS)},

@@ -2,7 +2,7 @@
 
 -- ---- The sources ----
 
--- `extra` is the property that a trend adds up, or the ID that a funnel lists.
+-- `extra` is the property that a trend adds up, or the distinct ID for a list of persons.
 -- name: from events
 selected AS (
   SELECT if(linked = 0, sender, linked) AS actor, by_person AND NOT {{stands for nobody}} AS personal,
@@ -37,12 +37,26 @@ selected AS (
       SELECT cityHash64(person_id) AS linked, {{profile value}} AS profile_value
       FROM (SELECT person_id, properties AS profile FROM persons)) AS profiles USING (linked)) AS valued
 
--- Has a row if the report may meet a random ID. If not, it need not read the events' JSON to recognize one.
--- name: search for random IDs
-search AS (
-  SELECT 1 FROM parts
-  WHERE by_person = 2 AND {{matches}} > 0 AND (began AS time) < toDateTime64(until, 6) AND {{late enough}})
-SELECT 1 AS random_id FROM search LIMIT 1
+-- $pathname in a project with page groups. A pattern may match only with the fragment.
+-- name: grouped path
+if(page_group(page) = page, pathname, page_group(page))
+
+-- The pages and paths that a viewer may see. A site can mask a secret in its views, while its clicks still have it.
+-- One more day is read, for pages that were open when the period began.
+-- name: viewed pages
+viewed_pages AS (
+  SELECT arrayJoin([page_group(page), {{grouped path}}]) AS viewed_page
+  FROM (
+    WITH if(linked = 0, sender, linked) AS actor
+    SELECT page, pathname
+    FROM parts LEFT ANY JOIN links USING (sender)
+    ARRAY JOIN pages AS page, pathnames AS pathname
+    WHERE viewed AND began >= toDateTime64(since - 86400, 6) AND began < toDateTime64(until, 6)
+      AND device_type != '$crawler' AND {{profile is kept}}
+    GROUP BY page, pathname)),
+
+-- name: page if viewed
+if({{page or path}} IN (SELECT viewed_page FROM viewed_pages), {{page or path}}, '')
 
 -- For a breakdown by the session's origin. As in traffic.sql, an event belongs to its own session if that has a view,
 -- also one of another person. Otherwise it belongs to the person's latest visit that began in the 30 days before it.
@@ -78,42 +92,65 @@ attributed AS (
 
 -- k is 0 for the totals. They are a row, and also columns of the next one, because the longest trend has no
 -- rows to spare within the default limit. Without a breakdown, a row of zeros stands in for no events.
+-- `figures` are a value's events, sum, count of numbers and count of texts, and `rest` those of the values beyond the limit.
 -- name: trend
 text -> ifNotFinite(toFloat64OrNull(text), NULL) AS number_in,
 counted AS (
   {{counts}}
   UNION ALL
-  SELECT '' AS value, 0 AS k, 0 AS n, 0 AS u, NULL AS added, 0 AS numbers, 0 AS texts, 1 AS known_values
+  SELECT '' AS value, 0 AS k, 0 AS n, 0 AS u, NULL AS added, 0 AS numbers, 0 AS texts, 1 AS known_values,
+    [] AS known_figures
   WHERE NOT {{broken down}}),
 interval_of(until - 1, first_day) + 2 AS size,
 chosen AS (
   SELECT value AS item, sumMap(map(toUInt32(k), n)) AS event_counts, sumMap(map(toUInt32(k), u)) AS person_counts,
     sumMap(map(toUInt32(k), ifNull(added, 0.))) AS sums, sumMap(map(toUInt32(k), numbers)) AS number_counts,
-    sumIf(texts - numbers, k = 0) AS not_numbers,
-    greatest(max(known_values), count() OVER ()) AS value_count
+    sumIf(texts - numbers, k = 0) AS not_numbers, sumIf(u, k = 0) AS total,
+    sumForEachIf([toFloat64(n), ifNull(added, 0), toFloat64(numbers), toFloat64(texts)], k = 0) AS figures,
+    greatest(max(known_values), count() OVER ()) AS value_count,
+    greatest(max(known_figures), sumForEach(figures) OVER ()) AS all_figures
   FROM counted
   GROUP BY value
-  ORDER BY person_counts[0] DESC, value
+  ORDER BY {{ranking}}, value
   LIMIT wanted)
 SELECT label(item) AS value, if(k = 0, NULL, start_of(k - 1, first_day)) AS start,
   n * share AS event_count, u * share AS person_count,
   if({{adds up}}, round(added * share, 6), NULL) AS sum_value, round(added / nullIf(numbers, 0), 6) AS mean_value,
   value_count, not_numbers * share AS not_number_count,
-  if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, all_u * share, NULL) AS total_persons,
+  if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, total * share, NULL) AS total_persons,
   if(k = 1 AND {{adds up}}, round(all_added * share, 6), NULL) AS total_sum,
-  if(k = 1, round(all_added / nullIf(all_numbers, 0), 6), NULL) AS total_mean
+  if(k = 1, round(all_added / nullIf(all_numbers, 0), 6), NULL) AS total_mean,
+  if(k = 1, rest_row, []) AS rest_figures
 FROM (
-  SELECT item, value_count, not_numbers, event_counts[0] AS all_n, person_counts[0] AS all_u, sums[0] AS all_added,
+  WITH all_figures - sumForEach(figures) OVER () AS rest
+  SELECT item, value_count, not_numbers, total, figures, {{rest row}} AS rest_row,
+    event_counts[0] AS all_n, sums[0] AS all_added,
     number_counts[0] AS all_numbers, filled(event_counts, size) AS ns, filled(person_counts, size) AS us,
     filled(sums, size) AS added_each, filled(number_counts, size) AS numbers_each
   FROM chosen)
 ARRAY JOIN range(size) AS k, ns AS n, us AS u, added_each AS added, numbers_each AS numbers
 WHERE k > 0 OR wanted * size <= 100000
-ORDER BY all_u DESC, item, k
+ORDER BY {{ranking}}, item, k
+
+-- Events, sum, mean, and the count of values that are not numbers.
+-- name: figures of the rest
+[rest[1] * share, if({{adds up}}, if(rest[3] = 0, 0, round(rest[2] * share, 6)), NULL),
+  round(rest[2] / nullIf(rest[3], 0), 6), (rest[4] - rest[3]) * share]
+
+-- A large refund matters as much as a large payment, so the sign is ignored.
+-- name: by persons
+total DESC, {{by events}}
+-- name: by events
+figures[1] DESC
+-- name: by sum
+round(abs(figures[2]), 6) DESC, {{by events}}
+-- name: by mean
+round(abs(figures[2]) / nullIf(figures[3], 0), 6) DESC, {{by events}}
 
 -- name: counts of all values
 SELECT value, interval_of(time, first_day) + 1 AS k, sum(hits) AS n, uniqExactIf(actor, personal) AS u,
-  sum(number_in(extra)) AS added, count(number_in(extra)) AS numbers, countIf(extra != '') AS texts, 0 AS known_values
+  sum(number_in(extra)) AS added, count(number_in(extra)) AS numbers, countIf(extra != '') AS texts,
+  0 AS known_values, [] AS known_figures
 FROM {{matched}}
 GROUP BY value, k WITH ROLLUP
 HAVING grouping(value) = 0
@@ -121,9 +158,11 @@ HAVING grouping(value) = 0
 -- For a property that may have very many values: only the top ones get a series.
 -- name: counts of the top values
 SELECT value, k, sum(own_events) AS n, if(k = 0, any(total), sum(is_person)) AS u, sum(own_sum) AS added,
-  sum(own_numbers) AS numbers, sum(own_texts) AS texts, any(all_values) AS known_values
+  sum(own_numbers) AS numbers, sum(own_texts) AS texts, any(all_values) AS known_values, any(all_figures) AS known_figures
 FROM (
   SELECT value, uniqExactIf(actor, personal) AS total, count() OVER () AS all_values,
+    [toFloat64(sum(sent)), ifNull(sum(summed), 0), toFloat64(sum(number_count)), toFloat64(sum(text_count))] AS figures,
+    sumForEach(figures) OVER () AS all_figures,
     groupArray((slot, sent, personal, summed, number_count, text_count)) AS cells
   FROM (
     SELECT value, actor, personal, interval_of(time, first_day) + 1 AS slot, sum(hits) AS sent,
@@ -131,7 +170,7 @@ FROM (
     FROM {{matched}}
     GROUP BY value, actor, personal, slot)
   GROUP BY value
-  ORDER BY total DESC, value
+  ORDER BY {{ranking}}, value
   LIMIT wanted)
 ARRAY JOIN cells.1 AS k, cells.2 AS own_events, cells.3 AS is_person, cells.4 AS own_sum, cells.5 AS own_numbers,
   cells.6 AS own_texts
@@ -142,12 +181,11 @@ GROUP BY GROUPING SETS ((value), (value, k))
 -- `steps` has a bit for each step that an event matches, and the event becomes a row for each. The low byte
 -- of its time orders those rows from the last step to the first, so that one event cannot complete two
 -- steps, and orders simultaneous events by their first step.
--- name: funnel
-[{{step names}}] AS step_names,
+-- name: attempts
 {{window}} * 256000000 + 200 AS span,
 tick -> 15 - bitAnd(tick, 15) AS step_of,
 reached AS (
-  SELECT {{values by start}} AS start_values, {{last ID}} AS id,
+  SELECT actor, {{values by start}} AS start_values, {{last ID}} AS id,
     windowFunnel({{window}} * 256000000 + 200)(tick, {{step tests}}) AS level,
     groupArray(tick) AS all_ticks
   FROM (
@@ -157,7 +195,20 @@ reached AS (
   GROUP BY actor
   HAVING level > 0
   UNION ALL
-  SELECT [] AS start_values, '' AS id, 0 AS level, [] AS all_ticks WHERE NOT {{broken down}}),
+  SELECT 0 AS actor, [] AS start_values, '' AS id, 0 AS level, [] AS all_ticks WHERE NOT {{broken down}}),
+attempts AS (
+  SELECT actor, start_values, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks,
+    -- When the person first got that far. For each tick, `starts` has the latest start from which the step before
+    -- `s` was reached by then.
+    arrayFirst((tick, start) -> start > 0, ticks, arrayFold(
+      (starts, s) -> arrayMap((tick, start) -> if(step_of(tick) = s AND start + span >= tick, start, 0),
+        ticks, arrayFill(start -> start > 0, starts)),
+      range(1, level), arrayMap(tick -> if(step_of(tick) = 0, tick, 0), ticks))) AS finish
+  FROM reached),
+
+-- name: funnel
+[{{step names}}] AS step_names,
+{{attempts}}
 levels AS (
   SELECT {{value of the attempt}} AS item,
     level, count() AS people, arraySlice(arraySort(groupArrayIf(id, id != '')), 1, wanted) AS ids,
@@ -165,15 +216,7 @@ levels AS (
     quantileExactInclusiveForEachState(0.5)(arrayPopFront(arrayDifference(arrayMap(tick -> toInt64(intDiv(tick, 256)), arrayFold(
       (taken, s) -> arrayPushBack(taken, arrayFirst(tick -> tick > taken[-1] AND step_of(tick) = s, ticks)),
       range(1, level), [arrayFirst(tick -> step_of(tick) = 0 AND tick + span >= finish, ticks)]))))) AS gaps
-  FROM (
-    SELECT start_values, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks,
-      -- When the person first got that far. For each tick, `starts` has the latest start from which the step before
-      -- `s` was reached by then.
-      arrayFirst((tick, start) -> start > 0, ticks, arrayFold(
-        (starts, s) -> arrayMap((tick, start) -> if(step_of(tick) = s AND start + span >= tick, start, 0),
-          ticks, arrayFill(start -> start > 0, starts)),
-        range(1, level), arrayMap(tick -> if(step_of(tick) = 0, tick, 0), ticks))) AS finish
-    FROM reached)
+  FROM attempts
   GROUP BY item, level),
 chosen AS (
   SELECT item, sumForEach(arrayMap(n -> (level >= n) * people, arrayEnumerate(step_names))) AS counts,
@@ -201,16 +244,20 @@ arrayMin(arrayFilter(start -> start.1 + span >= finish, start_values)).2
 
 -- A period has at most 101 intervals, so the bits of one number hold those in which a person came back.
 -- `began_with` events decide when a person began, and the first must also be one that starts a cohort.
--- name: retention
+-- name: people
 people AS (
-  SELECT {{first value}} AS first_value, minIf(i, started > 0) AS cohort,
+  SELECT actor, {{last ID}} AS id, {{first value}} AS first_value, minIf(i, started > 0) AS cohort,
     groupBitOrIf(bitShiftLeft(toUInt128(1), i), came_back > 0) AS returns
   FROM (
-    SELECT actor, micros, value, began_with, started, came_back, time < since AS early, interval_of(time, first_day) AS i
+    SELECT actor, micros, value, extra, began_with, started, came_back, time < since AS early,
+      interval_of(time, first_day) AS i
     FROM {{matched}}
     WHERE personal AND (began_with > 0 OR NOT early))
   GROUP BY actor
   HAVING max(started) > 0 AND NOT max(early) AND {{first event starts}}),
+
+-- name: retention
+{{people}}
 cohorts AS (
   SELECT first_value AS item, cohort, sum(alike) AS members,
     sumMap(mapFromArrays(bitPositionsToArray(returns) AS seen, arrayWithConstant(length(seen), alike))) AS counts,
@@ -228,3 +275,30 @@ SELECT label(item) AS value, start_of(cohort, first_day) AS start, members * sha
 FROM ranked
 WHERE place <= wanted
 ORDER BY place, cohort
+
+-- ---- The persons behind a number ----
+
+-- Each list reads the rows that its report counts. {{is chosen}} tests the columns that locate the number: `value`, `slot`
+-- for the interval, and `level` or `returns`.
+-- name: persons of a trend
+listed AS (
+  WITH interval_of(time, first_day) AS slot
+  SELECT actor, {{last ID}} AS id FROM {{matched}} WHERE personal AND {{is chosen}} GROUP BY actor)
+{{list}}
+
+-- name: persons of a funnel
+{{attempts}}
+listed AS (SELECT actor, id FROM (SELECT actor, id, level, {{value of the attempt}} AS value FROM attempts) WHERE {{is chosen}})
+{{list}}
+
+-- name: persons of a retention table
+{{people}}
+listed AS (SELECT actor, id FROM (SELECT actor, id, first_value AS value, cohort AS slot, returns FROM people) WHERE {{is chosen}})
+{{list}}
+
+-- A person without a profile has the hash of their ID as `actor`, and comes last.
+-- name: list
+SELECT id, count() OVER () * share AS person_count
+FROM listed
+ORDER BY actor = cityHash64(id), id
+LIMIT {{persons limit}}

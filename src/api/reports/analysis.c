@@ -180,7 +180,7 @@ static int put_selection(struct call *call, struct err *e)
     struct buf excluded[EXCLUSION_COUNT] = {{0}}, profile = {0};
     int r = 0;
 
-    if (filter_read_exclusions(call, rules, excluded, e) != 0) {
+    if (filter_read_exclusions(call, rules, NULL, excluded, e) != 0) {
         r = err_set(e, ERR_CONFLICT,
                     "cannot read the project's exclusions; set them again with tallyman project "
                     "set --exclude");
@@ -217,8 +217,8 @@ int analysis_refuse_viewer(const struct call *call, const char *what, struct err
 
 static int check_rights(const struct call *call, struct err *e)
 {
-    static const char *const closed[] = {"person_filters", "person_breakdown", "list_dropped",
-                                         "sum", "exact"};
+    static const char *const closed[] = {
+        "person_filters", "person_breakdown", "list_dropped", "list_persons", "sum", "exact"};
 
     for (const struct field *f = call->op->input; f->name != NULL; f++) {
         const struct input *input = call_input(call, f->name);
@@ -284,7 +284,7 @@ int analysis_write(struct call *call, const char *file, const char *sql,
     const struct sql_scope shared = {
         analysis_sql,
         SQL_VALUES({"host is kept", .sql = hosts ? "NOT is_excluded_host(site)" : "1"},
-                   {"path is kept", .sql = paths ? "NOT is_excluded_path(page)" : "1"},
+                   {"path is kept", .sql = paths ? "NOT is_excluded_path(address)" : "1"},
                    {"profile is kept", .sql = a->tests_profiles ? "{{profile test}}" : "1"},
                    {"rows", .sql = "tracked"}, {"times of rows", .sql = "tracked"},
                    {"stream", .sql = "stream"}),

@@ -49,6 +49,7 @@ struct analysis {
     struct query_report report;
     bool excludes[EXCLUSION_COUNT];
     bool tests_profiles;
+    struct operation listing; /* with list_persons, this replaces the call's operation */
 };
 
 int analysis_check_zone(struct slice name, struct err *e) MUST_CHECK; /* only its syntax */
@@ -61,6 +62,8 @@ int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e) MUST_CHECK;
 /* analysis_pages.c: appends the definition of page_group(text) to a WITH clause. */
 int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e) MUST_CHECK;
+/* Whether a filter on a page must also test the path that a group has renamed. */
+bool analysis_matches_original_paths(const struct call *call);
 /* Returns ERR_FORBIDDEN, and names `what`, if the caller may only view reports. */
 int analysis_refuse_viewer(const struct call *call, const char *what, struct err *e) MUST_CHECK;
 
@@ -77,6 +80,9 @@ const struct field *analysis_put_columns(struct buf *out, const struct field *me
 void analysis_put_statement(struct call *call);
 /* analysis_rows.c: the reply of a trend, a funnel or a retention table. */
 operation_fn analysis_send_rows;
+/* analysis_persons.c: with list_persons, appends {{is chosen}} of analyses.sql, and makes the call
+ * respond with those persons. Otherwise it only refuses the inputs that need list_persons. */
+int analysis_choose_persons(struct call *call, struct buf *condition, struct err *e) MUST_CHECK;
 /* The request's breakdown or person_breakdown, or NULL. */
 const struct input *analysis_breakdown(const struct call *call);
 

@@ -17,7 +17,7 @@ text -> if(lengthUTF8(text) <= 200, text, concat(leftUTF8(text, 200), '…', lef
 
 -- For parts of one event each, or if only hosts are excluded.
 -- name: whole parts
-parts AS (WITH first_page AS page SELECT * FROM all_parts WHERE {{host is kept}} AND {{path is kept}}),
+parts AS (WITH first_page AS address SELECT * FROM all_parts WHERE {{host is kept}} AND {{path is kept}}),
 
 -- A part keeps the events on its pages that are not excluded.
 -- name: parts without paths
@@ -37,5 +37,7 @@ parts AS (
       arrayFilter((element, kept) -> kept, names, keep) AS kept_names,
       arrayFilter((element, kept) -> kept, pathnames, keep) AS kept_pathnames,
       arrayFilter((element, kept) -> kept, pages, keep) AS kept_pages
-    FROM (SELECT *, arrayMap(page -> {{path is kept}}, pages) AS keep FROM all_parts WHERE {{host is kept}})
+    FROM (
+      SELECT *, arrayMap(address -> {{path is kept}}, arrayMap(page -> if(page = '', first_page, page), pages)) AS keep
+      FROM all_parts WHERE {{host is kept}})
     WHERE has(keep, 1))),

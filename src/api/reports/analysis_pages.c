@@ -83,3 +83,8 @@ int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e)
     buf_printf(sql, "%s AS page_group,\n", stored != NULL ? ", '^\\x01', '')" : "");
     return 0;
 }
+
+bool analysis_matches_original_paths(const struct call *call)
+{
+    return call_project(call)->page_groups != NULL && !caller_is_viewer(call->caller);
+}

@@ -5,6 +5,10 @@
 
 #include "base/ensure.h"
 
+#define IDENTIFY_ADVICE                                                                           \
+    "; if it is sent under another ID, as by a server, call identify in the browser to join the " \
+    "two"
+
 static bool is_operation(const struct call *call, const char *id)
 {
     return strcmp(call->op->id, id) == 0;
@@ -153,10 +157,11 @@ static void put_hint(struct call *call, uint64_t not_numbers)
             buf_put_cstr(
                 &hint, named ? "; names must be exactly as the project's catalog lists them" : "");
             put_filter_advice(&hint, call, reached);
+            buf_put_cstr(&hint, reached != 0 ? IDENTIFY_ADVICE : "");
         }
     } else if (!valued && ((const struct analysis *)call->state)->report.joins_parts) {
         buf_put_cstr(&hint,
-                     "no matching event belongs to a visit with a known origin; it needs the "
+                     "no matching event belongs to a visit that has such a value; it needs the "
                      "visit's session ID, or a visit of the same person in the 30 days before it");
     } else if (!valued && breakdown == call_input(call, "breakdown")) {
         buf_printf(&hint,
@@ -179,6 +184,30 @@ static void put_hint(struct call *call, uint64_t not_numbers)
         jw_raw(call->out, "hint", SLICE("null"));
     }
     buf_free(&hint);
+}
+
+/* Writes a trend's `rest`. Returns how many of its summed values are not numbers. */
+static uint64_t put_rest(struct call *call, uint64_t value_count)
+{
+    uint64_t limit = (uint64_t)call_input(call, "limit")->number;
+    struct json_iter rows = analysis_rows(call);
+    struct slice row, figure = SLICE("[]");
+
+    if (value_count <= limit) {
+        jw_raw(call->out, "rest", SLICE("null"));
+        return 0;
+    }
+    while (slice_eq(figure, SLICE("[]")) && json_next_element(&rows, &row)) {
+        (void)json_member(row, SLICE("rest_figures"), &figure);
+    }
+    struct json_iter figures = json_iter_array(figure);
+    jw_object(call->out, "rest");
+    jw_uint(call->out, "values", value_count - limit);
+    for (const char *const *name = COLUMNS("events", "sum", "mean"); *name != NULL; name++) {
+        jw_raw(call->out, *name, json_next_element(&figures, &figure) ? figure : SLICE("null"));
+    }
+    jw_end_object(call->out);
+    return json_next_element(&figures, &figure) ? strtoull(figure.ptr, NULL, 10) : 0;
 }
 
 /* The first list of the output takes the rows, and a second one takes the totals. */
@@ -206,6 +235,7 @@ int analysis_send_rows(struct call *call, struct err *e)
         jw_end_array(call->out);
     }
     if (is_operation(call, "get-trend")) {
+        not_numbers += put_rest(call, strtoull(count.ptr, NULL, 10));
         jw_uint(call->out, "not_numbers", not_numbers);
     }
     jw_raw(call->out, "breakdown_values", count);

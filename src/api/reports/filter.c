@@ -25,7 +25,7 @@ static const struct filter_operator {
 const char *const exclusion_names[] = {"hosts", "paths", "persons", NULL};
 
 struct values {
-    enum filter_kind kind;
+    const struct filter *filter;
     struct slice text[VALUES_MAX];
     size_t count;
     bool shortened; /* one of them may be the label of a long value */
@@ -41,7 +41,19 @@ static bool has_port(struct slice host)
     return end > 0 && host.ptr[end - 1] == ':';
 }
 
-static int check_kind(enum filter_kind kind, enum comparison comparison, struct slice text,
+static bool is_page_group(struct slice groups, struct slice text)
+{
+    struct json_iter patterns = json_iter_array(groups);
+
+    for (struct slice pattern; json_next_element(&patterns, &pattern);) {
+        if (json_string_raw(pattern, &pattern) && json_string_is(pattern, text)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static int check_kind(const struct filter *f, enum comparison comparison, struct slice text,
                       struct err *e)
 {
     static const char *const channels[] = {"direct", "search", "social", "email",
@@ -52,20 +64,22 @@ static int check_kind(enum filter_kind kind, enum comparison comparison, struct 
     for (size_t i = 0; i < text.len; i++) {
         upper |= comparison != CONTAINS && text.ptr[i] >= 'A' && text.ptr[i] <= 'Z';
     }
-    if (kind == FILTER_HOST &&
+    if (f->kind == FILTER_HOST &&
         (upper || starred || has_port(text) || memchr(text.ptr, '/', text.len) != NULL)) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "write a host in lower case, without a scheme, a port or *, as in "
                        "\"localhost\" or {\"contains\":\".example.com\"}");
     }
-    if (kind == FILTER_EXCLUDED_PATH && (starred || memmem(text.ptr, text.len, "://", 3) != NULL)) {
+    if (f->kind == FILTER_EXCLUDED_PATH && !is_page_group(f->groups, text) &&
+        (starred || memmem(text.ptr, text.len, "://", 3) != NULL)) {
         return err_set(e, ERR_INVALID_REQUEST,
-                       "write a path without a host or *, as in {\"starts_with\":\"/admin/\"}");
+                       "write a page group, or a path without a host or *, as in "
+                       "{\"starts_with\":\"/admin/\"}");
     }
     while (*channel != NULL && !slice_eq(text, slice_cstr(*channel))) {
         channel++;
     }
-    if (kind == FILTER_CHANNEL && comparison == EQUALS && *channel == NULL) {
+    if (f->kind == FILTER_CHANNEL && comparison == EQUALS && *channel == NULL) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "channel must be direct, search, social, email, paid, ai or other");
     }
@@ -85,7 +99,7 @@ static int add_value(struct call *call, struct values *v, const struct filter_op
         return err_set(e, ERR_INVALID_REQUEST, "a filter can have at most %d values", VALUES_MAX);
     }
     if (call_unescape(call, json, &text, e) != 0 ||
-        check_kind(v->kind, op->comparison, text, e) != 0) {
+        check_kind(v->filter, op->comparison, text, e) != 0) {
         return e->code;
     }
     if (text.len == 0 && op->comparison != EQUALS) {
@@ -142,7 +156,7 @@ static void put_comparison(struct buf *sql, const char *subject, enum comparison
 static int put_operator(struct call *call, struct buf *sql, struct filter *f,
                         const struct filter_operator *op, struct slice json, struct err *e)
 {
-    struct values v = {.kind = f->kind};
+    struct values v = {.filter = f};
 
     if (read_values(call, &v, op, json, e) != 0) {
         return e->code;
@@ -150,9 +164,9 @@ static int put_operator(struct call *call, struct buf *sql, struct filter *f,
     f->negated = op->negated;
     buf_put_cstr(sql, op->negated && f->mode != FILTER_ONE ? "NOT (" : "(");
     put_comparison(sql, f->subject, op->comparison, &v);
-    if (f->other != NULL) {
+    for (size_t i = 0; i < sizeof f->others / sizeof *f->others && f->others[i] != NULL; i++) {
         buf_put_cstr(sql, " OR ");
-        put_comparison(sql, f->other, op->comparison, &v);
+        put_comparison(sql, f->others[i], op->comparison, &v);
     }
     buf_put_char(sql, ')');
     return 0;
@@ -239,7 +253,24 @@ int filter_put_profile(struct call *call, struct buf *sql, enum filter_mode mode
     return r;
 }
 
-int filter_read_exclusions(struct call *call, struct slice rules,
+static int put_excluded_paths(struct call *call, struct buf *sql, struct slice test,
+                              const struct slice *groups, struct err *e)
+{
+    /* A missing slash cannot be refused, because a screen's name has none. */
+    struct filter f = {.subject = "text",
+                       .others = {"substring(text, 1 + startsWith(text, '/'))"},
+                       .mode = FILTER_ANY};
+
+    if (groups != NULL) {
+        f.kind = FILTER_EXCLUDED_PATH;
+        f.groups = *groups;
+    } else if (call_project(call)->page_groups != NULL) {
+        f.others[1] = "page_group(toLowCardinality(text))"; /* once for each distinct page */
+    }
+    return filter_put(call, sql, &f, test, e);
+}
+
+int filter_read_exclusions(struct call *call, struct slice rules, const struct slice *groups,
                            struct buf conditions[EXCLUSION_COUNT], struct err *e)
 {
     struct json_iter members = json_iter_object(rules);
@@ -258,13 +289,7 @@ int filter_read_exclusions(struct call *call, struct slice rules,
 
             r = filter_put(call, &conditions[i], &f, test, e);
         } else if (i == EXCLUDED_PATHS) {
-            /* A missing slash cannot be refused, because a screen's name has none. */
-            struct filter f = {.subject = "text",
-                               .other = "substring(text, 1 + startsWith(text, '/'))",
-                               .mode = FILTER_ANY,
-                               .kind = FILTER_EXCLUDED_PATH};
-
-            r = filter_put(call, &conditions[i], &f, test, e);
+            r = put_excluded_paths(call, &conditions[i], test, groups, e);
         } else if (json_type_of(test) == JSON_OBJECT) {
             r = filter_put_profile(call, &conditions[i], FILTER_ANY, test, e);
         } else {

@@ -19,7 +19,8 @@ enum filter_kind { FILTER_TEXT, FILTER_HOST, FILTER_CHANNEL, FILTER_EXCLUDED_PAT
 
 struct filter {
     const char *subject;
-    const char *other; /* optional: it is enough that this one has the value */
+    const char *others[2]; /* optional: it is enough that one of these has the value */
+    struct slice groups;   /* for FILTER_EXCLUDED_PATH: the page groups, as a JSON array */
     enum filter_mode mode;
     enum filter_kind kind;
     bool negated; /* the result of FILTER_ONE */
@@ -39,8 +40,10 @@ int filter_put_profile(struct call *call, struct buf *sql, enum filter_mode mode
 /* What a project leaves out of its reports, as conditions on `text` or `profile`. */
 enum exclusion { EXCLUDED_HOSTS, EXCLUDED_PATHS, EXCLUDED_PERSONS, EXCLUSION_COUNT };
 extern const char *const exclusion_names[];
-/* A condition stays empty if `rules` has none of its kind. The caller frees them in any case. */
-int filter_read_exclusions(struct call *call, struct slice rules,
+/* A condition stays empty if `rules` has none of its kind. The caller frees them in any case.
+ * New rules are checked against `groups`, a JSON array of page groups. Pass NULL for stored rules,
+ * which may name a group that no longer exists. */
+int filter_read_exclusions(struct call *call, struct slice rules, const struct slice *groups,
                            struct buf conditions[EXCLUSION_COUNT], struct err *e) MUST_CHECK;
 
 #endif

@@ -20,7 +20,7 @@ enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, CONDITION_COUNT
 // clang-format off
 #define BY_ORIGIN(what) "By the " what " of each session's first view"
 #define LISTS(X)                                                                                  \
-    X("pages", "page", "page_group(page)", ON_PAGE, "By path, most visitors first")               \
+    X("pages", "page", "page", ON_PAGE, "By path, most visitors first")                           \
     X("referrers", "referrer", "{{origin's owner}}", ON_ORIGIN,                                   \
       BY_ORIGIN("referring host, or its owner's name,"))                                          \
     X("sources", "source", "utm_source", ON_ORIGIN, BY_ORIGIN("utm_source"))                      \
@@ -34,12 +34,12 @@ enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, CONDITION_COUNT
     X("channels", "channel", "{{channel}}", ON_ORIGIN,                                            \
       BY_ORIGIN("channel (direct, search, social, email, paid, ai or other)"))                    \
     X("hosts", "host", "site", ON_HOST, "By the host of each view")                               \
-    X("entry_pages", "entry_page", "page_group(entry_path)", ON_ENDS,                             \
-      "By each session's first view")                                                             \
-    X("exit_pages", "exit_page", "page_group(exit_path)", ON_ENDS, "By each session's last view")
+    X("entry_pages", "entry_page", "entry_path", ON_ENDS, "By each session's first view")         \
+    X("exit_pages", "exit_page", "exit_path", ON_ENDS, "By each session's last view")
 // clang-format on
 #define FILTER_NAME(list, filter, ...)                     filter ", "
 #define FILTER_ROW(list, filter, subject, condition, help) {filter, subject, condition},
+#define SIZE_FIELD(list, ...)                              FIELD(INT, list, "Rows"),
 #define LIST_FIELD(list, filter, subject, condition, help) \
     FIELD(OBJECTS, list, help, .members = entry),
 
@@ -53,21 +53,27 @@ struct conditions {
     bool without_event;
 };
 
-/* A referrer is a name from the list, or a host. */
+/* A referrer is a name from the list, or a host. A page is a group's name, or a path. */
 static int add_condition(struct call *call, struct conditions *c, const struct traffic_filter *t,
                          struct slice test, struct err *e)
 {
     struct buf *sql = &c->on[t->condition], subject = {0};
+    bool is_page = t->condition == ON_PAGE || t->condition == ON_ENDS;
 
+    buf_put_cstr(&subject, is_page ? "page_group(" : "");
     sql_expand(&subject, t->subject, &derived_from_json);
+    buf_put_cstr(&subject, is_page ? ")" : "");
     buf_put_char(&subject, '\0');
     struct filter f = {.subject = subject.failed ? "" : subject.ptr,
-                       .other = strcmp(t->name, "referrer") == 0 ? "origin" : NULL,
                        .mode = t->condition == ON_EVENT ? FILTER_ONE : FILTER_ALL};
     if (t->condition == ON_HOST) {
         f.kind = FILTER_HOST;
     } else if (strcmp(t->name, "channel") == 0) {
         f.kind = FILTER_CHANNEL;
+    } else if (strcmp(t->name, "referrer") == 0) {
+        f.others[0] = "origin";
+    } else if (is_page && analysis_matches_original_paths(call)) {
+        f.others[0] = t->subject;
     }
     buf_put_cstr(sql, sql->len != 0 ? " AND " : "");
     sql->failed |= subject.failed;
@@ -197,6 +203,23 @@ static void put_list(struct buf *out, const struct field *field, struct json_ite
     jw_end_array(out);
 }
 
+static void put_list_sizes(struct call *call)
+{
+    jw_object(call->out, "list_sizes");
+    for (const struct field *field = call->op->output; field->members != NULL; field++) {
+        struct json_iter rows = analysis_rows(call);
+        struct slice row, size;
+
+        if (field->type == FIELD_OBJECTS) {
+            bool has_rows =
+                next_row(&rows, field->name, &row) && json_member(row, SLICE("list_size"), &size);
+
+            jw_raw(call->out, field->name, has_rows ? size : SLICE("0"));
+        }
+    }
+    jw_end_object(call->out);
+}
+
 static bool is_filtered(const struct call *call, const char *name)
 {
     return call_input(call, name)->given && !slice_eq(call_input(call, name)->text, SLICE("{}"));
@@ -255,6 +278,7 @@ static int send_traffic(struct call *call, struct err *e)
     (void)analysis_put_columns(call->out, field, current, COLUMNS("live_visitors"));
     jw_cstr(call->out, "hint", hint_for(call, current));
     analysis_put_statement(call);
+    put_list_sizes(call);
     return 0;
 }
 
@@ -282,6 +306,7 @@ static const struct field entry[] = {
     FIELD(TEXT, "value", "Can be passed as a filter, also if it was shortened"),
     FIELD(INT, "visitors", "Persons"),
     FIELD(INT, "count", "Views, events, or for entry and exit pages sessions"), {0}};
+static const struct field sizes[] = {LISTS(SIZE_FIELD) {0}};
 
 const struct operation traffic_operations[] = {
     {.id = "get-traffic", .summary = "Show visitors, views, sessions and their top lists",
@@ -301,7 +326,9 @@ const struct operation traffic_operations[] = {
                             "minutes, if the period is running", .nullable = true),
                       FIELD(TEXT, "hint", "Set if the filters match nothing, or if cookieless "
                             "visitors count as one", .nullable = true),
-                      STATEMENT_FIELDS),
+                      STATEMENT_FIELDS,
+                      FIELD(OBJECT, "list_sizes", "The length of each list before the limit cut it",
+                            .members = sizes)),
      .state_size = sizeof(struct analysis), .prepare = query_traffic, .reply = send_traffic},
     {0}};
 // clang-format on

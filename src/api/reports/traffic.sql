@@ -99,7 +99,8 @@ SELECT list,
   if(list = 'previous', earlier_day, first_day) AS first_date,
   if(list = 'previous', earlier_last_day, last_day) AS last_date,
   if(list = 'previous' AND cut < earlier_until, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until,
-  max(has(people, cityHash64('$posthog_cookieless') + 1)) AS has_shared_id
+  max(has(people, cityHash64('$posthog_cookieless') + 1)) AS has_shared_id,
+  count() OVER (PARTITION BY list) AS list_size
 FROM listed
 WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item != '')
 GROUP BY list, item, k

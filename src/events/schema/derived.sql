@@ -20,9 +20,8 @@ if(event = '', type, event) AS name,
     AS session_key,
   empty(session_id) AS timed,
   ifNull(nullIf({{$current_url}}, ''), JSONExtractString(context, 'page', 'url')) AS url,
-  if(viewed OR {{may be a browser's}}, ifNull(nullIf({{$pathname}}, ''), JSONExtractString(context, 'page', 'path')), '')
-    AS sent_path,
-  replaceRegexpOne(sent_path, {{cut parameters}}) AS pathname,
+  ifNull(nullIf({{$pathname}}, ''), JSONExtractString(context, 'page', 'path')) AS sent_path,
+  replaceRegexpOne(if(viewed OR {{may be a browser's}}, sent_path, ''), {{cut parameters}}) AS pathname,
   toLowCardinality({{$host}}) AS host,
   replaceRegexpAll(toLowCardinality(ifNull(nullIf(host, ''), extract(url, '^[a-zA-Z]*:?//([^/?#]*)'))),
     '^.*@|:[0-9]*$', '') AS site,
@@ -59,13 +58,14 @@ event IN ('$pageview', '$screen') OR type IN ('page', 'screen')
 -- name: may be a browser's
 library IN ('', 'web', 'js', 'posthog-js-lite', 'analytics.js', 'RudderLabs JavaScript SDK')
 
--- For a call without a user, PostHog's server SDKs make up a UUID and turn the profile off.
+-- For an error without a user, PostHog's server SDKs make up a UUID and turn the profile off. Other events of that form
+-- often come from an installation that keeps its UUID, so they count as a person's.
 -- name: has a random ID
 {{may have a random ID}} AND JSONExtractRaw(properties, '$process_person_profile') = 'false'
 
 -- A UUID of version 7 begins with its time. One that is older than the event is a device's.
 -- name: may have a random ID
-empty(session_id) AND library != 'web' AND event NOT IN ('$pageview', '$screen')
+event = '$exception' AND empty(session_id) AND library != 'web'
   AND distinct_id LIKE '________-____-____-____-____________'
   AND (substring(distinct_id, 15, 1) != '7'
     OR upper(replaceOne(distinct_id, '-', '')) > hex(toUnixTimestamp64Milli(timestamp) - 5000))
@@ -79,20 +79,22 @@ empty(session_id) AND library != 'web' AND event NOT IN ('$pageview', '$screen')
 -- name: cut parameters
 '(?is)(?:[?][^ ]|(?:^(/?)|[/;&]|%3F|%23|#(?:!?/)?)(?:[^/#;&? %]|%[^23]|%2[^3]|%3[^F])*(?:%[23]?)?(?:=|%3D)).*', '\\1'
 
+-- Exclusions test `address`, which a server's event has too. Reports show only `page`.
 -- In a URL without a path, path() would begin at a slash in the query string or fragment.
--- name: page
-replaceRegexpOne(if(empty(sent_path) AND (empty(url) OR NOT viewed),
+-- name: page aliases
+replaceRegexpOne(if(empty(sent_path) AND empty(url),
   if(viewed, coalesce(nullIf(JSONExtractString(properties, 'path'), ''),
     nullIf(path(cutQueryStringAndFragment(JSONExtractString(properties, 'url'))), ''),
     multiIf(event = '$screen', JSONExtractString(properties, '$screen_name'), type IN ('page', 'screen'), event, '')), ''),
   concat(
     ifNull(nullIf(sent_path, ''),
       ifNull(nullIf(path(cutQueryStringAndFragment(url)), ''), if(position(url, '//') = 0, '', '/'))),
-    extract(url, '^[^#]*(#!?/[^?]*)'))), {{cut parameters}})
+    extract(url, '^[^#]*(#!?/[^?]*)'))), {{cut parameters}}) AS address,
+  if(viewed OR ({{may be a browser's}} AND notEmpty(sent_path)), address, '') AS page
 
 -- ---- Parts of sessions ----
 
--- A name for all hosts and apps of a large source, or else `origin` itself.
+-- A name for all hosts and apps of a large source, or else `origin` without www.
 -- name: origin's owner
 ifNull(nullIf(transform(
   extract(lower(origin), '^(?:(?:www|m|l|lm|out|old|web|[a-z]{2}|(?:[a-z]{2}[.])?search)[.])?([a-z]+)[.](?:com|(?:com?[.])?[a-z]{2})$'),
@@ -100,7 +102,7 @@ ifNull(nullIf(transform(
     'youtube', 'pinterest', 'twitter', 'tiktok', 'chatgpt'],
   ['Google', 'Bing', 'DuckDuckGo', 'Yahoo', 'Yandex', 'Baidu', 'Facebook', 'Instagram', 'LinkedIn', 'Reddit',
     'YouTube', 'Pinterest', 'X', 'TikTok', 'ChatGPT'],
-  ''), ''), transform(origin,
+  ''), ''), transform(replaceRegexpOne(origin, '^www[.]', ''),
   ['com.google.android.googlequicksearchbox', 'com.linkedin.android', 'lnkd.in', 'com.reddit.frontpage',
     't.co', 'x.com', 'com.twitter.android', 'chat.openai.com'],
   ['Google', 'LinkedIn', 'LinkedIn', 'Reddit', 'X', 'X', 'X', 'ChatGPT']))
@@ -137,13 +139,14 @@ project, distinct_id, anonymous_id, session_id, sender, session_key, timed, type
 host, site, referring_domain, origin, utm_source, utm_medium, utm_campaign, country, device_type, browser, os
 
 -- The rest of a part's columns. The arrays have an element for each event, and `offsets` are microseconds
--- after `began`. `referrer` is that of the first event.
+-- after `began`. `referrer` is that of the first event. If the events have no page, `first_page` is their common address.
 -- name: part columns
 {{part key}},
 origins, received_at, began, ended, first_id, last_id, part_size, names, pathnames, pages, offsets,
 referrer, first_url, last_url, first_page, last_page
 
--- The pattern for a host's registered domain. Under the listed endings, each name has an owner of its own.
+-- The pattern for a host's registered domain. Under the listed endings, each name has an owner of its own. It adds
+-- to ClickHouse's list of public suffixes, which lacks some hosting services, and knows no IP addresses.
 -- name: domain of a host
 concat('([^.]+[.](?:(?:ac|co|com|edu|go|gov|ne|net|or|org)[.][a-z]{2}|git(?:hub|lab)[.]io|(?:netlify|vercel|web)[.]app|',
   '(?:fly|pages|workers)[.]dev|(?:blogspot|herokuapp|medium|myshopify|onrender|substack|wordpress)[.]com|[a-z][^.:]*)|',
@@ -153,12 +156,13 @@ concat('([^.]+[.](?:(?:ac|co|com|edu|go|gov|ne|net|or|org)[.][a-z]{2}|git(?:hub|
 -- otherwise convert. `origin` is the host that the visitor came from, and the site's own domain counts as direct.
 -- name: event parts
 WITH {{event aliases}},
-  {{page}} AS page,
+  {{page aliases}},
   ifNull(nullIf(sent_referrer, ''),
     if({{$referrer as JSON}} = '""' OR JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct', '')) AS referrer,
   toLowCardinality(ifNull(nullIf(referring_domain, ''), if(referrer = '$direct', '$direct', domain(referrer))))
     AS referring_host,
-  toLowCardinality(if(nullIf(extract(referring_host, {{domain of a host}}), '') = extract(site, {{domain of a host}}),
+  toLowCardinality(if(nullIf(extract(referring_host, {{domain of a host}}), '') = extract(site, {{domain of a host}})
+      AND cutToFirstSignificantSubdomain(referring_host) = cutToFirstSignificantSubdomain(site),
     '$direct', referring_host)) AS origin,
   toLowCardinality({{origins}}) AS origins,
   timestamp AS began, timestamp AS ended, event_id AS first_id, event_id AS last_id,
@@ -167,7 +171,7 @@ WITH {{event aliases}},
   CAST([pathname], 'Array(LowCardinality(String))') AS pathnames,
   CAST([page], 'Array(LowCardinality(String))') AS pages,
   [toUInt32(0)] AS offsets,
-  url AS first_url, url AS last_url, page AS first_page, page AS last_page
+  url AS first_url, url AS last_url, address AS first_page, address AS last_page
 SELECT {{part columns}} FROM {{events}}
 
 -- Orders parts by their first event. argMin is much faster on a number than on a tuple.

@@ -65,3 +65,19 @@ def test_groups_name_past_pages_in_every_report(engine, table):
         rows = site.call("query-events", "query", 200, {"sql": "SELECT entry_path FROM sessions"})["data"]
         ungrouped = other.call("get-traffic", "traffic", 200, DAY)["pages"]
         assert {row["entry_path"] for row in rows} == {row["value"] for row in ungrouped} == set(PAGES)
+
+        def count(**filters):
+            return site.call("get-trend", "trend", 200, DAY | {"filters": filters})["totals"][0]["events"]
+
+        def change(**settings):
+            return site.request("PATCH", f"/api/v1/projects/{site.name}", settings).status
+
+        # Except for viewers, a page also has its original name.
+        assert count(**{"$page": ["/orders/SECRET1", "/docs/*"]}) == 3
+        assert count(**{"$pathname": {"is_not": ["/orders/SECRET1", "/docs/*"]}}, plan="pro") == len(PAGES) - 3
+        assert report("traffic", filters=dict.fromkeys(names, "/docs"))["current"]["views"] == 1
+        assert change(exclude={"paths": "/blog/*"}) == 400
+        assert change(exclude={"paths": "/blog/*"}, page_groups=["/blog/*"], dry_run=True) == 200
+        assert change(exclude={"paths": ["/orders/:id", "/docs/*", "/café/SECRET"]}) == 200
+        assert count() == count(plan="pro") == len(PAGES) - 6
+        assert change(page_groups=[]) == 200 and count() == len(PAGES) - 1

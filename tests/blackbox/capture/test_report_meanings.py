@@ -17,7 +17,7 @@ NO_PROFILE = {"$process_person_profile": False}
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
     with serving(engine, "--query-table", "on", "--query-time-ms", "60s", env=env) as server:
-        server.sites = [Client(server) for _ in range(5)]
+        server.sites = [Client(server) for _ in range(9)]
         server.allow_queries()
         yield server
 
@@ -65,16 +65,101 @@ def test_an_id_that_a_server_made_up_is_no_person(server):
         event("$identify", member, at(2, 1), {"$set": {"plan": "pro"}}),
         *(event("signup", user, at(2, 2), NO_PROFILE) for user in (*devices[:2], member, "ann")),
         *(event("$exception", uuid7(at(3)), at(3), NO_PROFILE) for _ in range(15)),
-        *(event("job", str(uuid.uuid4()), at(3), NO_PROFILE | {"$lib": "posthog-python"}) for _ in range(15)))
+        *(event("$exception", str(uuid.uuid4()), at(3), NO_PROFILE | {"$lib": "posthog-python"}) for _ in range(13)),
+        *(event("$exception", user, at(3), NO_PROFILE) for user in (devices[0], member)))
     traffic = report("traffic")
     assert [traffic["current"][name] for name in ("visitors", "persons", "events")] == [10, 10, 45]
-    assert column(traffic["events"], "visitors") == {"signup": 4, "$identify": 1, "$exception": 0, "job": 0}
-    assert report("traffic", filters={"event": "job"})["events"] == [{"value": "job", "visitors": 0, "count": 15}]
+    assert column(traffic["events"], "visitors") == {"signup": 4, "$identify": 1, "$exception": 2}
+    assert column(report("traffic", filters={"event": "$exception"})["events"], "count")["$exception"] == 30
     for more in ({}, {"filters": {"plan": "pro"}}):
         assert [cohort["persons"] for cohort in report("retention", **more)["cohorts"]] == [10]
         assert [(row["events"], row["persons"]) for row in report("trend", **more)["totals"]] == [(45, 10)]
-    # Without such events, a report can still be answered from property columns alone.
+        listed = report("trend", event="$exception", list_persons=True, **more)["persons"]
+        assert [person["distinct_id"] for person in listed] == [member, devices[0]]
+    # A report of other events can be answered from property columns alone.
     assert "$process_person_profile" not in report("trend", event="$pageview", breakdown="plan")["sql"]
+
+
+def test_an_installation_that_keeps_its_uuid_is_a_person(server):
+    steps = ["install", "run", "upgrade"]
+    report = reports_of(server, *(event(name, user, at(day), NO_PROFILE)
+                                  for user in [str(uuid.uuid4()) for _ in range(10)]
+                                  for day, name in enumerate(steps, 1)))
+    assert report("traffic")["current"]["persons"] == 10
+    for more in ({}, {"filters": {"plan": "pro"}}):
+        assert [step["persons"] for step in report("funnel", steps=steps, **more)["steps"]] == [10] * 3
+        assert report("retention", **more)["cohorts"][0]["returned"][:4] == [10, 10, 10, 0]
+
+
+def test_a_cut_list_keeps_the_largest_and_says_what_it_leaves_out(server):
+    def analyze(kind, *words):
+        return server.cli("analyze", kind, name, "--from", MAY["from"], "--to", MAY["to"], *words, check=0)
+
+    name = server.sites[-1].name
+    report = reports_of(
+        server, *(event("paid", f"u{n}", at(2), {"via": f"r{n // 2}", "amount": 10}) for n in range(20)),
+        *(event("paid", "big", at(2), {"via": "whale", "amount": amount}) for amount in (5000, "n/a")),
+        *(event("$exception", str(uuid.uuid4()), at(2), NO_PROFILE | {"route": route, "$os": route})
+          for route in [*"abcdefghij", *["pay"] * 40]),
+        *(view("ann", at(2), {"$pathname": f"/{n}"}) for n in range(150)))
+    revenue = {"event": "paid", "sum": "amount", "breakdown": "via", "limit": 8}
+    by_sum, by_persons = report("trend", rank_by="sum", **revenue), report("trend", **revenue)
+    assert [row["sum"] for row in by_sum["totals"]] == [5000, *[20] * 7]
+    assert by_sum["rest"] == {"values": 3, "events": 6, "sum": 60, "mean": 10}
+    assert by_persons["rest"] == {"values": 3, "events": 6, "sum": 5040, "mean": 1008}
+    assert by_sum["not_numbers"] == by_persons["not_numbers"] == 1
+    assert report("trend", **revenue | {"limit": 11})["rest"] is None
+    for key in ("route", "$os"):
+        errors = report("trend", event="$exception", breakdown=key)
+        assert errors["totals"][0]["value"] == "pay"
+        assert errors["rest"] == {"values": 1, "events": 1, "sum": None, "mean": None}
+    assert "10 of 11 values (the rest: events 2, sum 5000)" in analyze(
+        "trend", "--event", "paid", "--sum", "amount", "--breakdown", "via").stderr
+    assert "10 of 11 values" in analyze("funnel", "--steps", "paid,paid", "--breakdown", "via").stderr
+    assert "10 of 11 values" in analyze("retention", "--event", "paid", "--breakdown", "via").stderr
+    pages = analyze("traffic", "--table", "pages", "--format", "csv")
+    assert len(pages.stdout.splitlines()) == 11 and "showing 10 of 150 pages" in pages.stderr
+    assert "showing 10 of 150 pages;" in analyze("traffic").stderr
+    assert analyze("traffic", "--table", "events", "--format", "csv").stderr == ""
+
+
+def test_an_excluded_path_covers_a_server_s_requests(server):
+    name = server.sites[-1].name
+    report = reports_of(server, view("ann", at(2)), *(
+        event("request", "ann", at(2, 1), sent) for sent in (
+            {"$current_url": "https://a.example/admin/1"}, {"$current_url": "/api"}, {"$pathname": "/admin"}, {})))
+    server.cli("project", "set", name, "--exclude", '{"paths":{"starts_with":"/admin"}}', check=0)
+    assert column(report("traffic")["events"], "count") == {"request": 2}
+    for more in ({}, {"filters": {"plan": "pro"}}):
+        assert column(report("trend", breakdown="$page", **more)["totals"], "events") == {"/": 1, "": 2}
+
+
+def test_a_viewer_reaches_only_paths_that_a_view_has(server):
+    def click(path, library="web"):
+        return event("$autocapture", "ann", at(2, 1), {"$lib": library, "$pathname": path})
+
+    def shared(kind, **request):
+        result = site.call(f"get-{kind}", kind, 200, MAY | request, key)
+        assert "failed on the session table" not in server.log
+        return result
+
+    site = server.sites[-1]
+    report = reports_of(
+        server, view("ann", at(2), {"$pathname": "/invite/[token]"}), view("ann", at(0)), click("/invite/SECRET"),
+        click("/reset/SECRET", ""), click("/"), click("/staff/SECRET"),
+        view("boss", at(2), {"$pathname": "/staff/SECRET"}), event("$identify", "boss", at(2), {"$set": {"staff": 1}}))
+    server.cli("project", "set", site.name, "--exclude", '{"persons":{"staff":"1"}}', check=0)
+    key = site.key("reports:read")
+    for name in ("$page", "$pathname"):
+        assert column(shared("trend", breakdown=name)["totals"], "events") == {"/invite/[token]": 1, "/": 1, "": 3}
+        assert shared("trend", filters={name: {"contains": "SECRET"}})["totals"][0]["events"] == 0
+        assert "/invite/SECRET" in column(report("trend", breakdown=name)["totals"], "events")
+    for page, reached in (("/invite/SECRET", 0), ("/", 1)):
+        assert shared("funnel", steps=["$pageview", "$autocapture"], step_filters=[{}, {"$page": page}],
+                      breakdown="$session_channel")["steps"][1]["persons"] == reached
+    cohorts = shared("retention", event="$autocapture", return_event="$pageview", breakdown="$page",
+                     filters={"$page": {"is_not": "/"}}, cohort="first_ever")["cohorts"]
+    assert column(cohorts, "persons") == {"": 1}
 
 
 def test_a_conversion_keeps_its_source(server):
@@ -87,6 +172,7 @@ def test_a_conversion_keeps_its_source(server):
         return column(report("trend", event=name, breakdown="$session_channel", **more)["totals"], "events")
 
     assert channels("signup") == {"email": 1}
+    assert "call identify" in report("funnel", steps=["$pageview", "signup"], window_seconds=3600)["hint"]
     assert column(report("traffic", filters={"event": "signup"})["channels"], "visitors") == {"email": 1}
     assert report("traffic", filters={"channel": "social"})["events"] == []
     assert channels("paid") == channels("paid", **{"from": "2025-05-24"}) == {"paid": 1}
@@ -106,12 +192,13 @@ def test_a_funnel_credits_the_attempt_that_it_counts(server):
 def test_a_site_is_not_its_own_referrer_and_a_headless_browser_no_visitor(server):
     own = {"www.shop.com": "app.shop.com", "blog.shop.co.uk": "shop.co.uk", "localhost:3000": "localhost:8080"}
     others = {"news.co.uk": "shop.co.uk", "a.github.io": "b.github.io", "10.0.0.1": "127.0.0.1",
-              "myshop.com": "shop.com"}
+              "myshop.com": "shop.com", "a.readthedocs.io": "b.readthedocs.io", "a.gouv.fr": "b.gouv.fr"}
     robot = view("robot", at(2)) | {"context": {"userAgent": "Mozilla/5.0 (X11) HeadlessChrome/131.0 Safari/537.36"}}
-    traffic = reports_of(server, robot, *(view(referrer, at(2), {"$referring_domain": referrer, "$host": host})
-                                          for referrer, host in (own | others).items()))("traffic")
-    assert column(traffic["referrers"], "visitors") == {"$direct": 3} | dict.fromkeys(others, 1)
-    assert traffic["current"]["visitors"] == 7
+    views = [view(referrer, at(2), {"$referring_domain": referrer, "$host": host})
+             for referrer, host in (own | others | {"www.myshop.com": "shop.com"}).items()]
+    traffic = reports_of(server, robot, *views)("traffic")
+    assert column(traffic["referrers"], "visitors") == dict.fromkeys(others, 1) | {"$direct": 3, "myshop.com": 2}
+    assert traffic["current"]["visitors"] == 10
 
 
 def test_the_traffic_report_warns_for_each_period_with_merged_cookieless_visitors(server):
@@ -124,7 +211,7 @@ def test_the_traffic_report_warns_for_each_period_with_merged_cookieless_visitor
 
 def test_a_reader_without_the_right_to_the_view_of_event_parts_still_gets_reports():
     def as_released(xml):
-        older, count = re.subn(r", SELECT ON `q_columns`\.event_parts_v3", "", xml)
+        older, count = re.subn(r", SELECT ON `q_columns`\.event_parts_v4", "", xml)
         assert count
         return older
 

@@ -387,6 +387,9 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     site.tamper("part_size = part_size * 3")
     assert site.report("trend")["totals"][0]["persons"] == site.report("retention")["cohorts"][0]["persons"] == visitors
     assert site.report("trend", filters={"plan": ""})["totals"][0]["persons"] == visitors
+    listed = site.report("trend", list_persons=True)
+    assert (listed["sample_share"], listed["persons_total"], len(listed["persons"])) == (1 / 8, visitors, visitors / 8)
+    assert "this list is a sample" in server.cli("analyze", "trend", *command[2:], "--list-persons", check=0).stderr
     assert site.report("funnel", steps=["$pageview", "$identify"])["sample_share"] == 1  # its events are rare
     site.tamper("part_size = length(offsets)")
 
@@ -506,7 +509,7 @@ def test_no_statement_of_a_project_reaches_another_project_s_rows(server):
     other.send(view("secret", 100, "/secret"))
     site.send(view("ann", 200))
     assert site.request("POST", "query", {"sql": f"SELECT count() FROM {STORED}"}).status in (400, 403)
-    for own in ("FROM q_columns.session_parts", "FROM q_columns.event_parts_v3"):
+    for own in ("FROM q_columns.session_parts", "FROM q_columns.event_parts_v4"):
         assert site.query(f"SELECT distinct_id, pages {own}") == [("ann", ["/"])]
         for probe in ("toFixedString(project, 9) != ''", "toFixedString(pages[1], 1) != ''",
                       "intDiv(1, toUInt8(began > '2025-03-02 19:00:00')) = 1"):

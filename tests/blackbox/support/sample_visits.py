@@ -35,6 +35,7 @@ class Event(NamedTuple):
     distinct_id: str = ""
     profile: dict | None = None  # the person's latest
     nobody: bool = False  # a server made up the ID
+    request_path: str = ""  # of a server's event, which has no page
 
     @property
     def page(self):
@@ -87,7 +88,7 @@ class Sample:
             Event(time, stranger, "purchase", view.session, "", {}, {}, "", f"buyer-{stranger}", {}),
             view._replace(time=time, name="request", origin={}, properties={}, host="")])
         if not event.device:
-            self.events.append(event)
+            self.events.append(event._replace(request_path="/docs/api/7"))
             self.posthog.append({
                 "event": event.name, "distinct_id": event.distinct_id, "timestamp": time.isoformat(), "properties": {
                     "$lib": "posthog-node", "$current_url": "/docs/api/7", "$session_id": event.session or None,
@@ -144,7 +145,7 @@ def passes(tests, values):
 
 def without(events, exclude):
     def excluded(event):
-        tests = [(exclude.get("hosts"), event.host), (exclude.get("paths"), event.page),
+        tests = [(exclude.get("hosts"), event.host), (exclude.get("paths"), event.page or event.request_path),
                  *((test, event.profile.get(key)) for key, test in exclude.get("persons", {}).items())]
         return any(test and value and any(outcomes(test, value)) for test, value in tests)
 
@@ -250,11 +251,11 @@ def visit_of(session, filters):
 
 
 def with_session_values(events):
-    """Adds $session_channel and $session_referrer to the properties."""
+    """Adds $session_channel and the like to the properties."""
     result = []
     for session, later in journeys_of(events, dt.timedelta(30)):
         origin = next((event.origin for event in session if event.name in VIEWS), {})
-        values = {f"$session_{name}": origin.get(name, "") for name in ("channel", "referrer")}
+        values = {f"$session_{name}": origin.get(name, "") for name in ORIGINS}
         result += [event._replace(properties=event.properties | values) for event in session + later]
     return sorted(result, key=lambda event: event.time)
 
@@ -309,7 +310,7 @@ def matches(event, name, *filters):
     return name in (None, event.name) and all(passes(tests, event.properties) for tests in filters)
 
 
-def broken_down(events, request):
+def broken_down(events, request, measure=people):
     """Returns the largest groups as (value, events), and how many groups there are."""
     if "person_breakdown" in request:
         groups = grouped(events, lambda event: event.profile.get(request["person_breakdown"], ""))
@@ -317,7 +318,8 @@ def broken_down(events, request):
         groups = grouped(events, lambda event: event.properties.get(request["breakdown"], ""))
     else:
         return [(None, events)], 1
-    return sorted(groups.items(), key=lambda item: (-people(item[1]), item[0]))[:request.get("limit", 10)], len(groups)
+    ranked = sorted(groups.items(), key=lambda item: (-measure(item[1]), -len(item[1]), item[0]))
+    return ranked[:request.get("limit", 10)], len(groups)
 
 
 def first_of_each_person(events):
@@ -325,20 +327,31 @@ def first_of_each_person(events):
 
 
 def trend(events, request):
-    def counts(group):
+    def numbers_of(group):
         texts = [event.properties.get(request.get("sum"), "") for event in group]
-        numbers = [float(text) for text in texts if text[-1:].isdigit()]
+        return [float(text) for text in texts if text[-1:].isdigit()]
+
+    def measure(group):
+        numbers = numbers_of(group)
+        return round({"persons": people(group), "events": len(group), "sum": abs(sum(numbers)),
+                      "mean": abs(statistics.fmean(numbers)) if numbers else -1}[request.get("rank_by", "persons")], 6)
+
+    def counts(group):
+        numbers = numbers_of(group)
         return {"events": len(group), "persons": people(group),
                 "sum": approx(sum(numbers), abs=1e-6) if "sum" in request else None, "mean": mean(numbers, 6)}
 
     period, points = Period(request), []
     groups, count = broken_down(
         [e for e in period.select(with_session_values(events))
-         if matches(e, request.get("event"), request.get("filters", {}))], request)
+         if matches(e, request.get("event"), request.get("filters", {}))], request | {"limit": None}, measure)
+    groups, others = groups[:request.get("limit", 10)], groups[request.get("limit", 10):]
+    rest = {"values": len(others), **counts([event for _, group in others for event in group])}
+    del rest["persons"]
     for value, group in groups:
         by_start = grouped(group, lambda event: period.start(event.time))
         points += [{"value": value, "start": start, **counts(by_start[start])} for start in period.starts]
-    return {"points": points, "breakdown_values": count,
+    return {"points": points, "breakdown_values": count, **({"rest": rest} if others else {}),
             "totals": [{"value": value, **counts(group)} for value, group in groups]}
 
 

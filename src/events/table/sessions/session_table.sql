@@ -3,7 +3,7 @@
 -- A state row holds this in first_id. Raise it when the definition of a part changes, to rebuild the table.
 -- EVENT_PARTS_VIEW has the same number.
 -- name: edition
-3
+4
 
 -- name: own state
 FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 1
@@ -212,7 +212,7 @@ SELECT {{part key}},
   argMin(first_url, place), argMax(last_url, place), argMin(first_page, place), argMax(last_page, place),
   {{version}}, slice_start
 FROM ({{event parts}})
-GROUP BY {{part key}}, {{from an ad}}, first_url = '', first_page = '',
+GROUP BY {{part key}}, {{from an ad}}, first_url = '', first_page = '', if(pages[1] = '', first_page, ''),
   floor(toUnixTimestamp64Micro(began) / 900000000),
   greatest(toInt64(toRelativeHourNum(received_at)) * 3600000,
     roundDown(toUnixTimestamp64Milli(received_at), CAST([0{{slice starts}}], 'Array(Int64)'))) AS slice_start
