@@ -1,4 +1,4 @@
-"""The time of each report against another build, on a tiny site and a large one, and with page groups.
+"""The time of each report against another build, on a tiny site and a large one, with page groups, and as a list.
 
     BASELINE=BIN python3 -m bench.workloads.report_clicks BUILD
 
@@ -6,6 +6,7 @@ It takes the settings of `report_costs`, and bench/README.md describes the metho
 """
 
 import contextlib
+import json
 import os
 import pathlib
 import statistics
@@ -15,6 +16,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from bench.peers import engine_server
 from bench.peers.engine_server import Server, data_directory, serve
 from bench.peers.external_server import serve_external
 from bench.workloads import large_reports, reports
@@ -25,7 +27,27 @@ GROUPS = [*(f"/section{n}/:id/*" for n in range(9)), "/products/:id"]
 REQUESTS: dict[str, tuple[str, dict[str, Any]]] = {
     "traffic": ("traffic", {}), "traffic, one referrer": ("traffic", {"filters": {"referrer": reports.REFERRER}}),
     "trend": ("trend", {"event": "$pageview", "breakdown": "$browser"}),
-    "funnel": ("funnel", {"steps": reports.STEPS}), "retention": ("retention", {"interval": "week"})}
+    "funnel": ("funnel", {"steps": reports.STEPS}), "retention": ("retention", {"interval": "week"}),
+    "trend of all events": ("trend", {}),
+    "trend by URL": ("trend", {"event": "$pageview", "breakdown": "$current_url"})}
+# The number whose persons are listed.
+LISTS: dict[str, dict[str, Any]] = {
+    "trend": {"value": "Chrome"}, "trend of all events": {}, "funnel": {"step": 2, "dropped": True},
+    "retention": {"returned": 1}}
+
+
+def identify_users(server: Server, stored: int) -> None:
+    """Gives the visitors who sign in a profile of a browser's size, before the reports' periods."""
+    ids = server.sql(f"SELECT {large_reports.USER_ID}, {large_reports.DEVICE_ID} FROM (SELECT number AS visitor "
+                     f"FROM numbers({stored * 31 // 1000})) WHERE {large_reports.LOGIN}")
+    from_sdk = {f"$initial_value_{n}": f"{n:020}" for n in range(40)}
+    calls = [{"event": "$identify", "distinct_id": user, "timestamp": "2025-01-01T00:00:00Z", "properties": {
+        "$anon_distinct_id": device, "$set": {"name": user, "email": f"{user}@shop.example", **from_sdk}}}
+        for user, device in map(str.split, ids.splitlines())]
+    token = server.api("projects/bench")["capture_token"]
+    for first in range(0, len(calls), 100):
+        body = json.dumps({"api_key": token, "batch": calls[first:first + 100]})
+        engine_server.request(server.data / "tallyman.sock", "POST", "/batch", body)
 
 
 @contextlib.contextmanager
@@ -48,20 +70,22 @@ def site(build: pathlib.Path, engine: str, stored: int, name: str, program: str)
         with start(build, data, *flags, program=program) as server:  # a start notices the inserted events
             server.api("wait", {"timeout": 3600})
             if is_new:
+                identify_users(server, stored)
+                server.api("wait", {"timeout": 3600})
                 server.capture(build, f"--events={TINY}", "--days=0.5", "--seed=1")
                 server.api("wait", {"timeout": 3600})
-            if stored and not 0 <= stored - int(server.sql("SELECT sum(part_size) FROM tallyman.sessions_v1")) < 10_000:
+            if stored and stored - int(server.sql("SELECT sum(part_size) FROM tallyman.sessions_v1")) >= 10_000:
                 raise RuntimeError("the session table must have all events but the recent ones")
             yield server
 
 
-def cost(server: Server, name: str, groups: list[str] | None = None) -> tuple[float, float]:
+def cost(server: Server, name: str, groups: list[str] | None = None, **more: Any) -> tuple[float, float]:
     """Seconds, and the engine's CPU seconds."""
     if groups is not None:
         server.api("projects/bench", {"page_groups": groups}, "PATCH")
     (kind, request), clock = REQUESTS[name], server.engine_clock()
     began, cpu = time.monotonic(), time.clock_gettime(clock)
-    server.api(f"projects/bench/{kind}", {"to": LAST_DAY, "days": 30, **request})
+    server.api(f"projects/bench/{kind}", {"to": LAST_DAY, "days": 30, **request, **more})
     return time.monotonic() - began, time.clock_gettime(clock) - cpu
 
 
@@ -80,6 +104,9 @@ def main(build: pathlib.Path) -> None:
             print(f"{f'{engine}, {stored + TINY} events':34}{'seconds':>9}{'against':>9}{'ratio':>7}{'CPU ratio':>11}")
             for name in REQUESTS:
                 show(name, [cost(ours, name) + cost(theirs, name) for _ in range(1 + ROUNDS)])
+            for name, choice in LISTS.items():
+                show(f"persons of {name}", [cost(ours, name, list_persons=True, persons_limit=10_000, **choice)
+                                            + cost(ours, name) for _ in range(1 + ROUNDS)])
             show("ten page groups, against none",
                  [cost(ours, "traffic", GROUPS) + cost(ours, "traffic", []) for _ in range(1 + ROUNDS)])
     print(f"load average {os.getloadavg()[0]:.1f}")
