@@ -4,7 +4,7 @@
 #include "store/disk_reserve.h"
 #include "json/read.h"
 
-#define TIMEOUT_S 10
+#define TIMEOUT_S 5
 
 void server_reserve_from_status(const char *data, struct slice status)
 {

@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "backup/backup.h"
+#include "backup/server_reserve.h"
 #include "base/log.h"
 #include "cli/verbs.h"
 #include "config/config.h"
@@ -16,6 +17,7 @@
 #include "os/os.h"
 #include "os/owner.h"
 #include "os/sandbox.h"
+#include "store/disk_reserve.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "term/version.h"
@@ -78,6 +80,11 @@ static void confine(const struct artifact_endpoints *to)
     sandbox_enter(&s, &state);
 }
 
+static void refresh_reserve(void)
+{
+    server_reserve_request(given.data, &(struct client_target){.verb = "deliver"});
+}
+
 static int run(void)
 {
     struct err e = {0};
@@ -105,6 +112,8 @@ static int run(void)
     if (!bare) {
         confine(&given.endpoints);
     }
+    disk_reserve_attach(given.data, 0);
+    disk_reserve_set_refresh(refresh_reserve);
     r = deliver_run(&given, &left_behind, &e);
     if (r != 0) {
         output_error("deliver", "%s", e.text);

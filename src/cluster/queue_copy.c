@@ -10,10 +10,10 @@
 #include "cluster/snapshot.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 
 #define DOWNLOAD_FILE "snapshot.in"
 #define UPLOAD_FILE   "snapshot.out"
-#define SPARE_BYTES   (UINT64_C(64) << 20)
 
 void queue_copy_init(struct queue_copy *q, const char *data, const struct shared_log *history)
 {
@@ -169,14 +169,10 @@ static int check_space(const char *data, struct err *e)
 {
     char path[OS_PATH_BYTES];
     struct os_stat file = {0};
-    uint64_t free_bytes = 0;
     int r = path_join(path, data, STORE_FILE, e);
 
-    if (r == 0 && os_stat(path, &file) == 0 && os_free_space(data, &free_bytes) == 0 &&
-        free_bytes < file.size + SPARE_BYTES) {
-        r = err_set(e, ERR_NO_SPACE,
-                    "a snapshot needs %llu MiB of free space in the data directory",
-                    (unsigned long long)((file.size + SPARE_BYTES) >> 20));
+    if (r == 0 && os_stat(path, &file) == 0) {
+        r = disk_reserve_check(data, file.size, "a snapshot", e);
     }
     return r;
 }

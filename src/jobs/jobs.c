@@ -55,7 +55,7 @@ static const struct job_kind {
     [JOB_MUTATIONS] =
         {"mutations", mutation_sender_step, CLICKHOUSE, USE_WRITE, SECOND, SENDER},
     [JOB_PERSONS] =
-        {"persons", person_sender_step, CLICKHOUSE, USE_WRITE | USE_SPACE, SECOND,
+        {"persons", person_sender_step, CLICKHOUSE, USE_WRITE | USE_LAST_SPACE, SECOND,
          SENDER | JOB_AWAITED},
     [JOB_RECONCILE] =
         {"reconcile", reconcile_step, CLICKHOUSE, USE_READ, 10 * SECOND, AWAITED | JOB_CONNECTED},

@@ -20,6 +20,7 @@
 #define HELD_INODES_MAX   512u
 #define PLENTY_OF_INODES  1000000u /* with more than this free, none are held */
 #define REFILL_DELAY_NS   UINT64_C(30000000000)
+#define REFRESH_NS        (10 * NS_PER_S)
 #define SPACE_FILE        "space"
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -31,6 +32,8 @@ static struct {
     uint64_t refill_ns;
     bool attached;                          /* another process owns the files */
     uint64_t reported_floor, reported_held; /* its capture floor, and what the files held then */
+    void (*refresh)(void);
+    uint64_t refresh_ns;
 } state;
 
 struct shares {
@@ -128,6 +131,34 @@ uint64_t disk_reserve_bulk_floor(void)
     return bulk_floor(&r);
 }
 
+bool disk_reserve_below_bulk_floor(void)
+{
+    struct disk_reserve r;
+
+    disk_reserve_read(&r);
+    return r.reached || r.free_bytes < bulk_floor(&r);
+}
+
+void disk_reserve_set_refresh(void (*refresh)(void))
+{
+    mutex_lock(&lock);
+    state.refresh = refresh;
+    mutex_unlock(&lock);
+}
+
+/* Other threads wait for the new figure. The callback takes `lock` itself. */
+static void refresh_if_due(void)
+{
+    static pthread_mutex_t refresh_lock = PTHREAD_MUTEX_INITIALIZER;
+
+    mutex_lock(&refresh_lock);
+    if (state.refresh != NULL && os_clock_mono_ns() >= state.refresh_ns) {
+        state.refresh();
+        state.refresh_ns = os_clock_mono_ns() + REFRESH_NS;
+    }
+    mutex_unlock(&refresh_lock);
+}
+
 static bool is_on_data_disk(const char *dir)
 {
     struct os_stat data, other;
@@ -143,11 +174,15 @@ int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct 
 {
     struct disk_reserve r;
 
+    if (!is_on_data_disk(dir)) {
+        return 0;
+    }
+    refresh_if_due();
     disk_reserve_read(&r);
     uint64_t floor = bulk_floor(&r), inodes = r.inodes + r.inodes / 4;
     bool fits = r.free_bytes >= floor && r.free_bytes - floor >= bytes;
 
-    if ((fits && r.free_inodes >= inodes) || !is_on_data_disk(dir)) {
+    if (fits && r.free_inodes >= inodes) {
         return 0;
     }
     if (fits) {

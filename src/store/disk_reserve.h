@@ -27,6 +27,9 @@ void disk_reserve_open(const char *data, uint64_t setting);
 /* For a process other than the server, which never changes the files. `reported` is the server's
  * disk_reserve_capture_floor, or 0 to assume the automatic reserve. */
 void disk_reserve_attach(const char *data, uint64_t reported);
+/* For such a process that keeps running: disk_reserve_check first calls `refresh`, at most every ten
+ * seconds, to attach again. */
+void disk_reserve_set_refresh(void (*refresh)(void));
 /* Allocates the files if there is room. Call it about once a second, with the directory locked. */
 void disk_reserve_tick(void);
 /* Call before work that must succeed on a full disk. Removes the files if space is short. */
@@ -37,6 +40,7 @@ void disk_reserve_read(struct disk_reserve *out);
 uint64_t disk_reserve_capture_floor(void);
 /* The free space that all other work leaves. It is a margin higher, so that capture continues. */
 uint64_t disk_reserve_bulk_floor(void);
+bool disk_reserve_below_bulk_floor(void);
 /* ERR_NO_SPACE if `dir` is on the data's file system, and writing `bytes` there would leave less
  * than that, or too few inodes. `job` is the subject of the message, such as "the backup". */
 int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e) MUST_CHECK;

@@ -210,7 +210,8 @@ static void check_uploads(const struct manage *m)
     struct manage_artifacts st = {0};
 
     m->artifact_status(m->artifact_ctx, &st);
-    REPORT(st.low_space, uploads_no_space, "", "less than min_free_bytes is free");
+    REPORT(st.low_space, uploads_no_space, "",
+           "less than min_free_bytes or the disk reserve is free");
     (void)check_child("file delivery", st.deliver_state, st.deliver_detail);
     metric_set(METRIC_DELIVERER_RESTARTS, st.deliver_restarts);
 }

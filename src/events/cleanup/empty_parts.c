@@ -60,7 +60,7 @@ int empty_parts_remove(struct job *job, struct err *e)
     if (!s->target->embedded || job->env->tiered || !scans_by_time(s->target)) {
         return 0;
     }
-    int r = hold_of(s->target, USE_SPACE) == HOLD_NONE ? remove_parts(s, e) : 0;
+    int r = hold_of(s->target, USE_LAST_SPACE) == HOLD_NONE ? remove_parts(s, e) : 0;
     if (script_count(&reset, REMOVES_EMPTY_PARTS) != 0) {
         script_run(&reset, KEEP_EMPTY_PARTS);
     }

@@ -30,7 +30,10 @@ enum hold hold_of(const struct clickhouse_options *target, unsigned use)
         atomic_load(target->recovering)) {
         return HOLD_RECOVERY;
     }
-    if ((use & USE_SPACE) != 0 && target->embedded && disk_reserve_reached()) {
+    if ((use & USE_SPACE) != 0 && target->embedded && disk_reserve_below_bulk_floor()) {
+        return HOLD_DISK;
+    }
+    if ((use & USE_LAST_SPACE) != 0 && target->embedded && disk_reserve_reached()) {
         return HOLD_DISK;
     }
     return HOLD_NONE;

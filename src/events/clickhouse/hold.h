@@ -10,8 +10,9 @@ enum clickhouse_use {
     USE_READ = 1,
     USE_WRITE = 2 | USE_READ,
     USE_DELETE = 4 | USE_WRITE,
-    USE_SPACE = 8,    /* it takes disk space, and can wait for some */
-    USE_ALL_ROWS = 16 /* it must not miss rows that a recovery is inserting */
+    USE_SPACE = 8,       /* it takes disk space, and can wait for some */
+    USE_LAST_SPACE = 32, /* the same, but it goes on for as long as events are delivered */
+    USE_ALL_ROWS = 16    /* it must not miss rows that a recovery is inserting */
 };
 
 enum hold {

@@ -155,12 +155,7 @@ bool migration_prepare(struct script *s, const struct catalog *c)
 /* The migration must not fill the disk that intake needs. */
 static uint64_t reserved_bytes(const struct script *s)
 {
-    struct disk_reserve reserve = {0};
-
-    if (s->target->embedded) {
-        disk_reserve_read(&reserve);
-    }
-    return reserve.bytes + reserve.margin_bytes;
+    return s->target->embedded ? disk_reserve_bulk_floor() : 0;
 }
 
 static void check_space(struct script *s)

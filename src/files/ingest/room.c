@@ -24,6 +24,7 @@
 #include "base/metrics.h"
 #include "base/thread.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 
 #define DEFAULT_BYTES  (UINT64_C(10) << 30)
 #define DEFAULT_PART   20 /* of the file system: 5 % */
@@ -69,6 +70,12 @@ uint64_t room_least(uint64_t min_free_bytes, uint64_t disk_bytes)
 {
     uint64_t part = disk_bytes / DEFAULT_PART;
     return min_free_bytes != 0 ? min_free_bytes : part < DEFAULT_BYTES ? part : DEFAULT_BYTES;
+}
+
+uint64_t room_floor(uint64_t min_free_bytes, uint64_t disk_bytes)
+{
+    uint64_t own = room_least(min_free_bytes, disk_bytes), reserve = disk_reserve_bulk_floor();
+    return own > reserve ? own : reserve;
 }
 
 uint64_t room_least_inodes(uint64_t inodes)
@@ -257,15 +264,15 @@ static int admit(struct room *r, const struct room_promise *p, uint64_t stored, 
         (void)err_os(e, result, "statfs", r->data);
         return e->code = ERR_IO;
     }
-    uint64_t least = room_least(r->min_free_bytes, disk.bytes);
+    uint64_t least = room_floor(r->min_free_bytes, disk.bytes);
     uint64_t all = disk.free_bytes > least ? disk.free_bytes - least : 0;
     uint64_t inodes = room_least_inodes(disk.inodes) + (uint64_t)r->count * ROOM_INODES;
     if (bytes > all || r->promised > all - bytes) {
-        return err_set(e, ERR_LOW_SPACE,
-                       "this server has too little free space: the upload needs %llu bytes, %llu "
-                       "are free above min_free_bytes, and other uploads reserve %llu",
-                       (unsigned long long)bytes, (unsigned long long)all,
-                       (unsigned long long)r->promised);
+        return err_set(
+            e, ERR_LOW_SPACE,
+            "this server has too little free space: the upload needs %llu bytes, %llu "
+            "are free above min_free_bytes and the disk reserve, and other uploads reserve %llu",
+            (unsigned long long)bytes, (unsigned long long)all, (unsigned long long)r->promised);
     }
     if (disk.inodes > 0 && disk.free_inodes < inodes) {
         return short_of(e, "this server's file system is running out of inodes");

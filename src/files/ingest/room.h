@@ -61,6 +61,8 @@ unsigned room_count(struct room *r);
 
 /* The space that is to stay free on a file system of this size. */
 uint64_t room_least(uint64_t min_free_bytes, uint64_t disk_bytes);
+/* The same for the data disk, where uploads also leave the space that capture needs. */
+uint64_t room_floor(uint64_t min_free_bytes, uint64_t disk_bytes);
 /* The inodes that are to stay free on it. */
 uint64_t room_least_inodes(uint64_t inodes);
 

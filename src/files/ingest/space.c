@@ -47,7 +47,7 @@ static bool path_of(const struct artifact *a, size_t place, char path[PATH_MAX_]
 static uint64_t least_of(const struct artifact *a, size_t place, const struct os_disk *disk)
 {
     if (place == 0) {
-        return room_least(a->options.min_free_bytes, disk->bytes);
+        return room_floor(a->options.min_free_bytes, disk->bytes);
     }
     uint64_t part = room_least(0, disk->bytes);
     return part < SIDE_BYTES ? part : SIDE_BYTES;

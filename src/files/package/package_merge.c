@@ -21,6 +21,7 @@
 #include "files/package/warc_zstd.h"
 #include "os/bulk.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 
 #define SPARE_PART  20 /* of the file system, or: */
 #define SPARE_BYTES (UINT64_C(10) << 30)
@@ -226,7 +227,7 @@ static int enough_room(struct merge *m)
             (unsigned long long)want, (unsigned long long)disk.free_bytes, path,
             (unsigned long long)spare);
     }
-    return 0;
+    return disk_reserve_check(path, want, "the package", m->e);
 }
 
 static int open_payload(struct merge *m, const char *package_id)

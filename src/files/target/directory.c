@@ -34,6 +34,7 @@
 #include "base/hash.h"
 #include "os/bulk.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 
 #define PATH_BYTES  6200
 #define TEMP_BYTES  (64 + 32)
@@ -311,6 +312,16 @@ static int name_it(const struct paths *p)
     return r == -EINVAL || r == -ENOSYS ? os_rename(p->temp, p->file) : r;
 }
 
+/* A destination can be on the data disk. */
+static bool leaves_reserve(const struct artifact_file *f, const struct paths *p,
+                           struct artifact_verdict *out)
+{
+    struct err e;
+
+    return disk_reserve_check(p->folder, f->size, "the delivery", &e) == 0 ||
+           say(out, ARTIFACT_RETRY, "", "%s", e.text);
+}
+
 static bool copy_file(const struct artifact_job *job, const struct artifact_file *f,
                       const struct paths *p, struct artifact_verdict *out)
 {
@@ -322,7 +333,7 @@ static bool copy_file(const struct artifact_job *job, const struct artifact_file
     if (!ok) {
         return false;
     }
-    ok = copy_temp(job, f, from, p->temp, out);
+    ok = leaves_reserve(f, p, out) && copy_temp(job, f, from, p->temp, out);
     (void)os_close(from);
     /* The copy took its time: nobody's file may have come there meanwhile. */
     ok = ok && look(job, f, p->file, &found, out);
