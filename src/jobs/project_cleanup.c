@@ -210,6 +210,7 @@ static int detach_files(struct task *t, struct err *e)
     }
     int r = deleted_project_check_delivered(t->env->data, t->env->uploads, name, &cutoff, e);
     r = r != 0 ? r : deleted_project_commit(t->env->data, name, cutoff, e);
+    r = r != 0 ? r : deleted_project_remove_metadata(t->env->data, t->env->uploads, e);
     /* The files of a new project must be accepted after the cutoff. */
     while (r == 0 && (int64_t)(os_clock_real_ms() / 1000) == cutoff) {
         r = nap(t, e);

@@ -1,12 +1,15 @@
 /* An unreadable cutoff is an error, never "not deleted". */
 #include "files/package/deleted_project.h"
 
+#include <errno.h>
 #include <stdio.h>
 
 #include "files/package/delivery.h"
 #include "files/package/given_up.h"
+#include "files/package/proof.h"
 #include "files/package/retention.h"
 #include "files/upload/upload_internal.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "store/projects/control.h"
 #include "json/read.h"
@@ -156,4 +159,81 @@ int deleted_project_check_delivered(const char *data, struct uploads *uploads, c
                        scan.undelivered, scan.undelivered == 1 ? "" : "s", name);
     }
     return r;
+}
+
+/* ---- upload metadata ---- */
+
+/* 1 if the file was removed, 0 if it stays or does not exist, or an error. */
+static int unlink_metadata(const char *data, const char *name, int64_t accepted_at,
+                           const char *object_id, struct err *e)
+{
+    char path[PATH_BYTES];
+    int64_t cutoff;
+    int r = deleted_project_cutoff(data, name, &cutoff, e);
+
+    if (r != 0 || cutoff == 0 || accepted_at > cutoff) {
+        return r;
+    }
+    (void)snprintf(path, sizeof path, "%s/" PROOF_FOLDER "/%.*s.info", data, UPLOAD_ID_LEN,
+                   object_id);
+    r = os_unlink(path);
+    return r == 0 || r == -ENOENT ? r == 0 : err_os(e, r, "remove a file in", PROOF_FOLDER);
+}
+
+static int sync_proofs(const char *data, struct err *e)
+{
+    char folder[PATH_BYTES];
+
+    (void)snprintf(folder, sizeof folder, "%s/" PROOF_FOLDER, data);
+    int r = os_sync_dir(folder);
+    return r < 0 ? err_os(e, r, "sync", folder) : 0;
+}
+
+int deleted_project_remove_file_metadata(const char *data, const char *name, int64_t accepted_at,
+                                         const char *object_id, struct err *e)
+{
+    int r = unlink_metadata(data, name, accepted_at, object_id, e);
+
+    return r == 1 ? sync_proofs(data, e) : r;
+}
+
+/* The index names the project, so a damaged file is removed too. */
+static int visit_metadata(void *ctx, const char *name)
+{
+    struct scan *scan = ctx;
+    struct delivery_view view = {0};
+    struct err *e = &scan->error;
+
+    if (atomic_load(&scan->uploads->stopping)) {
+        (void)err_set(e, ERR_NOT_READY, "the server is stopping");
+        return 1;
+    }
+    if (strspn(name, "0123456789abcdef") != UPLOAD_ID_LEN ||
+        strcmp(name + UPLOAD_ID_LEN, ".info") != 0) {
+        return 0;
+    }
+    int r = read_file_state(scan, slice_of(name, UPLOAD_ID_LEN), &view, e);
+    if (r == 0) {
+        r = unlink_metadata(scan->data, view.project, view.accepted_at, name, e);
+        r = r == ERR_CORRUPT ? 0 : r; /* verify reports that cutoff; other projects go on */
+    }
+    return r < 0;
+}
+
+int deleted_project_remove_metadata(const char *data, struct uploads *uploads, struct err *e)
+{
+    struct scan scan = {.data = data, .uploads = uploads};
+    char folder[PATH_BYTES];
+
+    if (os_is_missing(data, DELETED_PROJECTS_FOLDER) || os_is_missing(data, PROOF_FOLDER)) {
+        return 0;
+    }
+    (void)snprintf(folder, sizeof folder, "%s/" PROOF_FOLDER, data);
+    int r = os_list(folder, visit_metadata, &scan);
+    delivery_look_close(scan.index);
+    if (r > 0) {
+        *e = scan.error;
+        return e->code;
+    }
+    return r < 0 ? err_os(e, r, "list", folder) : sync_proofs(data, e);
 }

@@ -24,4 +24,11 @@ int deleted_project_check_delivered(const char *data, struct uploads *uploads, c
 int deleted_project_commit(const char *data, const char *name, int64_t cutoff,
                            struct err *e) MUST_CHECK;
 
+/* Removes proofs/ID.info, which only webhooks read, for the files of all deleted projects. */
+int deleted_project_remove_metadata(const char *data, struct uploads *uploads,
+                                    struct err *e) MUST_CHECK;
+/* The same for one file, if its project was deleted. Both are durable when they return. */
+int deleted_project_remove_file_metadata(const char *data, const char *name, int64_t accepted_at,
+                                         const char *object_id, struct err *e) MUST_CHECK;
+
 #endif

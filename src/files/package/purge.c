@@ -25,6 +25,7 @@
 #include <stdio.h>
 
 #include "base/ensure.h"
+#include "files/package/deleted_project.h"
 #include "files/package/manifest_metadata.h"
 #include "files/package/package_build.h"
 #include "files/upload/upload_internal.h"
@@ -172,8 +173,13 @@ static int hide(const char *data, const struct proof *proof, struct err *e)
     int r = 0;
 
     for (unsigned i = 0; r == 0 && i < proof_count(proof); i++) {
-        r = manifest_metadata_keep(data, proof->plan.package_id, proof_member(proof, i)->object_id,
-                                   e);
+        const struct delivery_artifact *file = proof_member(proof, i);
+
+        /* In this order, either this or a concurrent deletion of the project removes the copy. */
+        r = manifest_metadata_keep(data, proof->plan.package_id, file->object_id, e);
+        r = r != 0 ? r
+                   : deleted_project_remove_file_metadata(data, proof->plan.project,
+                                                          file->accepted_at, file->object_id, e);
     }
     for (unsigned i = 0; r == 0 && i < proof_count(proof); i++) {
         r = move_bytes(data, proof_member(proof, i)->object_id, e);
