@@ -12,6 +12,7 @@
 #define BACKUP_BACKUP_H
 
 #include "backup/backup_list.h"
+#include "backup/summary.h"
 #include "client/client.h"
 #include "store/restore/carried.h"
 #include "store/restore/restored.h"
@@ -236,10 +237,12 @@ struct restore_options {
 struct restore_result {
     struct backup_about about;
     uint64_t files, bytes;
-    struct restored_work work;
+    int64_t pending_mutations;
     uint64_t newest; /* the number of a newer backup at the same place, or 0 */
     char newest_made_at[TIMEFMT_MS_LEN + 1];
     struct carried carried;
+    struct restore_summary summary; /* the caller frees it, also after a failure */
+    int64_t files_to_check;         /* at directory destinations */
     struct err unreviewed; /* why some of its decisions may not have been carried forward */
 };
 /* Makes `data` of a backup (number 0: the latest), paused. ERR_USAGE: data exists, or lies in the

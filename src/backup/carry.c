@@ -254,10 +254,14 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
     if (r == ERR_REFUSED) {
         out->unreviewed = *e;
         buf_clear(&c.erased);
+        c.database[0] = '\0';
         r = 0;
     }
     r = r != 0 || c.erased.len == 0 ? r : erase_payloads(&c, e);
     r = r != 0 || out->unreviewed.code == 0 ? r : mark_unreviewed(&c, e);
     buf_free(&c.erased);
+    if (r == 0) {
+        summary_read(data, c.database[0] != '\0' ? c.database : NULL, &out->summary);
+    }
     return r != 0 ? r : backup_remove(c.scratch, e);
 }

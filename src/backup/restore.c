@@ -25,6 +25,7 @@
 #include "backup/carry.h"
 #include "base/ensure.h"
 #include "events/parts/inventory.h"
+#include "files/package/recheck.h"
 #include "history/journal/epoch.h"
 #include "os/bulk.h"
 #include "os/file.h"
@@ -422,7 +423,7 @@ static int run(struct restore *t, const struct restore_options *options, struct 
     }
     if (r == 0) {
         backup_count_events(t->data, t->out->about.held.elsewhere, &t->out->about);
-        r = store_commit_restored(t->data, &t->out->work, e);
+        r = store_commit_restored(t->data, &t->out->pending_mutations, e);
     }
     if (r == 0) {
         r = inventory_commit_restore(t->data, t->out->about.made_at, e);
@@ -432,6 +433,9 @@ static int run(struct restore *t, const struct restore_options *options, struct 
     }
     if (r == 0) {
         r = pause_sinks(t, e);
+    }
+    if (r == 0) {
+        r = recheck_request(t->data, &t->out->files_to_check, e);
     }
     if (r == 0) {
         r = record_backup(t, e);

@@ -3,6 +3,7 @@
 #include "backup/server_reserve.h"
 #include "cli/backup_location.h"
 #include "cli/restore_list.h"
+#include "cli/restore_summary.h"
 #include "cli/verbs.h"
 #include "cluster/membership.h"
 #include "config/config.h"
@@ -26,6 +27,7 @@ static void print_json(const struct restore_result *t, const char *data, bool ve
                (unsigned long long)t->about.events, hex, verified ? "true" : "false",
                t->about.engine, (unsigned long long)t->about.captured);
     backup_put_held(&b, &t->about.held);
+    restore_summary_put_json(&b, t, data);
     buf_put_cstr(&b, "}\n");
     output_put(buf_slice(&b));
     buf_free(&b);
@@ -41,30 +43,6 @@ static void report_events(const struct backup_about *a)
     if (a->held.elsewhere) {
         output_error(VERB, "events that were delivered to an external ClickHouse are not in this "
                            "backup; start the server with clickhouse_url or clickhouse_shards");
-    }
-}
-
-static void report_work(const struct restored_work *work)
-{
-    if (work->deletions != 0) {
-        output_error(VERB,
-                     "unfinished project deletions: %lld. They delete nothing from a bucket or an "
-                     "external ClickHouse until you review them; start the server and see "
-                     "`tallyman status`",
-                     (long long)work->deletions);
-    }
-    if (work->mutations != 0) {
-        output_error(VERB,
-                     "pending corrections and deletions of events: %lld. They are applied when "
-                     "deliveries resume; see `tallyman mutation list PROJECT`",
-                     (long long)work->mutations);
-    }
-    if (work->pipelines != 0) {
-        output_error(VERB,
-                     "paused webhooks and exports: %lld. Stop the original server, then run "
-                     "`tallyman pipeline resume PROJECT ID --reviewed` for each, with `--adopt` "
-                     "for an export",
-                     (long long)work->pipelines);
     }
 }
 
@@ -119,7 +97,7 @@ static void report_decisions(const struct restore_result *t, uint64_t undo_from_
 static int run(const char *dir, const struct offsite_target *bucket, uint64_t number,
                const char *data, const struct restore_options *how, bool json)
 {
-    struct restore_result result;
+    struct restore_result result = {0};
     struct err e = {0};
     /* A drill may share its disk with the live server. */
     server_reserve_request(config_default_data(), &(struct client_target){.verb = VERB});
@@ -127,6 +105,7 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
                                 : restore_run(dir, number, data, how, &result, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);
+        summary_free(&result.summary);
         return backup_exit_code(r);
     }
     if (json) {
@@ -143,7 +122,6 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
     }
     report_events(&result.about);
     report_decisions(&result, how->undo_from_ms);
-    report_work(&result.work);
     if (strcmp(result.about.engine, "left_out") == 0) {
         output_error(VERB, "events that were delivered to the embedded engine are not in this "
                            "backup");
@@ -157,6 +135,14 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
                            "after `tallyman cluster leave`. Otherwise it rejoins the cluster with "
                            "the cluster's current data, and may take over and deliver at once");
     }
+    if (!json) {
+        restore_summary_print(&result, data);
+    }
+    if (result.summary.error.code != 0) {
+        output_error(VERB, "the list is incomplete: %s. Start the server and see `tallyman status`",
+                     result.summary.error.text);
+    }
+    summary_free(&result.summary);
     return EXIT_DONE;
 }
 
@@ -187,7 +173,8 @@ int verb_restore(int argc, char **argv)
             "Deliveries\n"
             "are paused until `tallyman sinks resume`. An interrupted restore can be repeated.\n"
             "Erasures, deletions, revocations, public keys, page groups and exclusions are\n"
-            "carried forward from the newest backup.\n"
+            "carried forward from the newest backup. The output ends with the projects and\n"
+            "settings that differ there, and the commands that resume everything.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
             "Exits with 3 if the backup is incomplete or was modified.\n",
         ARG_OPTIONS(options),

@@ -9,6 +9,7 @@
 #include "cli/command.h"
 #include "cluster/membership.h"
 #include "config/config.h"
+#include "files/package/recheck.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -69,7 +70,7 @@ static int by_hand(struct command *c, const char *data, const char *reason)
         return command_fail(c, EXIT_FAILED, "%s", e.text);
     }
     if (c->op->effect != EFFECT_READ && reason == NULL && command_has(c, "reviewed") &&
-        os_remove_in(data, UNREVIEWED_FILE, &e) != 0) {
+        (os_remove_in(data, UNREVIEWED_FILE, &e) != 0 || recheck_request_review(data, &e) != 0)) {
         return command_fail(c, EXIT_FAILED, "%s", e.text);
     }
     paused_read(data, &p);

@@ -12,6 +12,7 @@
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/clickhouse/shards.h"
+#include "files/package/recheck.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "store/paused.h"
@@ -58,6 +59,9 @@ static int change_file(struct call *call, struct err *e)
         failure->code = paused_remove(call->m->data, failure);
         if (failure->code == 0 && call_input(call, "reviewed")->number != 0) {
             failure->code = os_remove_in(call->m->data, UNREVIEWED_FILE, failure);
+            if (failure->code == 0) {
+                failure->code = recheck_request_review(call->m->data, failure);
+            }
         }
     }
     mutex_unlock(&file_lock);
@@ -229,7 +233,7 @@ const struct operation sinks_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE | OPERATION_IDEMPOTENT |
               OPERATION_NODE_STATE, .output = output,
-     .input = FIELDS(QUERY_FIELD(BOOL, "reviewed", "Confirm that what a restore undid was repeated",
+     .input = FIELDS(QUERY_FIELD(BOOL, "reviewed", "Confirm that what a restore undid was repeated, and that consumers collected the files reported missing since",
                                  .optional = true)),
      .state_size = sizeof(struct err), .work = change_file, .reply = apply_change},
     {.id = "adopt-clickhouse-table", .summary = "Deliver to and delete from this ClickHouse table",

@@ -23,6 +23,8 @@
 #include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "files/package/deleted_project.h"
+#include "files/package/recheck.h"
 #include "files/package/request.h"
 #include "os/os.h"
 
@@ -190,6 +192,17 @@ static int start_watch(struct deliver *d, const char *name)
     return -1;
 }
 
+/* A deletion leaves some if version 0.5.0 ran it, or if the index was being rebuilt. */
+static void remove_deleted_metadata(struct deliver *d)
+{
+    struct err e = {0};
+
+    if (deleted_project_remove_metadata(d->options->data, d->uploads, &e) != 0) {
+        log_line(LOG_ERROR, "deliver", "cannot remove the upload metadata of deleted projects: %s",
+                 e.text);
+    }
+}
+
 static int start(struct deliver *d, struct err *e)
 {
     struct uploads_options folders = {.data = d->options->data, .issuer = ""};
@@ -217,6 +230,10 @@ static int start(struct deliver *d, struct err *e)
     }
     if (r == 0) {
         r = deliver_plans(d, e);
+    }
+    if (r == 0) {
+        remove_deleted_metadata(d);
+        r = recheck_begin(d->index, d->options->data, e);
     }
     if (r == 0 && !deliver_ledger_start(d)) {
         log_line(LOG_WARN, "deliver", "cannot start the ledger's thread; archival waits for it");

@@ -41,6 +41,7 @@ enum purge_outcome {
     PURGE_DONE,
     PURGE_RESCHEDULED, /* the retention has not ended, or a requested check has passed */
     PURGE_KEPT,        /* the slot's verdict says why */
+    PURGE_RESEND,      /* the same, and the package is sent again */
     PURGE_FAILED       /* the slot's `why` does */
 };
 

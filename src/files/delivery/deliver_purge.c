@@ -20,9 +20,11 @@
 #include "base/log.h"
 #include "base/text.h"
 #include "files/delivery/deliver_internal.h"
+#include "files/package/deleted_project.h"
 #include "files/package/kept_copies.h"
 #include "files/package/purge.h"
 #include "files/package/purge_schedule.h"
+#include "files/package/recheck.h"
 #include "files/package/request.h"
 #include "os/os.h"
 
@@ -89,6 +91,24 @@ static int read_retention(struct deliver_slot *s, struct retention_policy *polic
     return r;
 }
 
+/* If consumers remove files, only the operator knows whether a missing one was collected. The files
+ * of a deleted project are never put back. */
+static enum purge_outcome decide_restored(struct deliver_slot *s, bool consumers_remove)
+{
+    const struct delivery_artifact *file = &s->work.artifact;
+    int r =
+        deleted_project_check_file(s->d->options->data, file->project, file->accepted_at, &s->why);
+
+    if (r != 0) {
+        return r == ERR_NOT_FOUND ? PURGE_RESCHEDULED : PURGE_FAILED;
+    }
+    check_destination(s);
+    if (s->verdict.outcome == ARTIFACT_VERIFIED) {
+        return PURGE_RESCHEDULED;
+    }
+    return s->verdict.missing && !consumers_remove ? PURGE_RESEND : PURGE_KEPT;
+}
+
 /* PURGE_DONE: the local copy may be deleted now. */
 static enum purge_outcome decide(struct deliver_slot *s)
 {
@@ -97,6 +117,9 @@ static enum purge_outcome decide(struct deliver_slot *s)
 
     if (read_retention(s, &policy) != 0) {
         return PURGE_FAILED;
+    }
+    if (s->work.restored) {
+        return decide_restored(s, policy.consumers_remove);
     }
     if (!requested && s->retention_end_ms > deliver_now_ms()) {
         return PURGE_RESCHEDULED;
@@ -194,7 +217,10 @@ static int postpone(struct deliver_slot *s, const char *cause, struct err *e)
     static_assert(DELIVER_WAIT_MS_MAX <= KEPT_RETRY_MS_MAX, "status must find every failed purge");
     wait_ms = wait_ms < most_ms ? wait_ms : most_ms;
     int64_t due_ms = now_ms + (wait_ms > least_ms ? wait_ms : least_ms);
-    if (s->work.task == DELIVERY_CHECK) {
+    if (s->work.restored) { /* a missing or changed file waits for the operator */
+        due_ms = kept && !unchecked ? now_ms + most_ms : due_ms;
+        r = recheck_postpone(s->d->index, s->work.package_id, due_ms, now_ms, cause, e);
+    } else if (s->work.task == DELIVERY_CHECK) {
         r = purge_schedule_set(s->d->index, s->work.package_id, due_ms, now_ms, true, e);
     }
     /* A destination that times out must not hold up other projects once for each of its files.
@@ -213,7 +239,7 @@ static int postpone(struct deliver_slot *s, const char *cause, struct err *e)
 static int purge_done(struct deliver_slot *s, bool *again, struct err *e)
 {
     const char *label = delivery_plan_label(&s->work.plan);
-    bool requested = s->work.task == DELIVERY_CHECK;
+    bool requested = s->work.task == DELIVERY_CHECK && !s->work.restored;
     int64_t now_ms = deliver_now_ms();
     char cause[DELIVERY_ERROR_MAX], shown[DELIVER_SHOWN_MAX];
 
@@ -231,14 +257,15 @@ static int purge_done(struct deliver_slot *s, bool *again, struct err *e)
         }
         /* On this thread, so that no pass over changed settings comes between. */
         int64_t due_ms = read_retention(s, &policy) == 0 ? s->retention_end_ms : now_ms;
-        return purge_schedule_set(s->d->index, s->work.package_id, due_ms, now_ms, requested, e);
+        return purge_schedule_set(s->d->index, s->work.package_id, due_ms, now_ms,
+                                  requested || s->work.restored, e);
     }
     if (deliver_stopping(s->d)) {
         return 0; /* it is due still */
     }
     describe_failure(s, cause);
     deliver_shown(shown, cause);
-    bool resend = requested && s->purge == PURGE_KEPT;
+    bool resend = s->purge == PURGE_RESEND || (requested && s->purge == PURGE_KEPT);
     log_line(LOG_WARN, "deliver", "%.*s: %s: %s", DELIVER_SHORT_ID, label,
              resend ? "sending it again" : "cannot remove the local copy yet", shown);
     return resend ? redeliver(s, cause, e) : postpone(s, cause, e);

@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "files/delivery/deliver_internal.h"
 #include "files/package/given_up.h"
+#include "files/package/recheck.h"
 #include "files/package/request.h"
 #include "os/os.h"
 
@@ -63,6 +64,10 @@ static int act(struct asking *a, const struct request *request)
         r = delivery_index_identity(a->d->index, a->d->options->data, request->object_id,
                                     deliver_now_ms(), &found, a->e);
         break;
+    case REQUEST_RESTORED:
+        return 0; /* handled at the start */
+    case REQUEST_REVIEWED:
+        return recheck_review(a->d->index, deliver_now_ms(), a->e);
     case REQUEST_KIND_COUNT:
         break;
     }

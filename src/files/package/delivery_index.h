@@ -113,6 +113,7 @@ struct delivery_work {
     uint64_t maybe_files;      /* of SEND: that earlier tries may have brought, bit by bit */
     int64_t maybe_at;          /* the last of these; 0: none */
     int64_t verified_at;       /* of PURGE */
+    bool restored;             /* of PURGE and CHECK: not seen there since a restore */
     struct delivery_plan plan; /* of all but BUILD */
 };
 struct delivery_ask {

@@ -377,6 +377,7 @@ static int load_times(const struct search *s, const char *package_id, struct del
     if (r > 0) {
         out->sent_at = sqlite3_column_int64(st, 0);
         out->verified_at = sqlite3_column_int64(st, 1);
+        out->restored = sqlite3_column_int(st, 2) != 0;
     } else if (r == 0) {
         r = err_set(s->e, ERR_CORRUPT, "a purge is scheduled for a package that is not verified");
     }

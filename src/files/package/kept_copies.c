@@ -3,6 +3,7 @@
 
 #include "base/problem.h"
 #include "base/thread.h"
+#include "files/package/delivery_index_internal.h"
 #include "files/package/delivery_reader.h"
 #include "os/os.h"
 #include "store/sql.h"
@@ -10,7 +11,8 @@
 static const struct problem_kind kinds[] = {
     {"file_copy_missing", "Delivered files are missing at the destination",
      "Send them again with `tallyman park retry --all --kept`. If consumers remove delivered "
-     "files, run `tallyman project set ID --consumers-remove`",
+     "files, run `tallyman project set ID --consumers-remove`; after a restore, also confirm that "
+     "they collected these with `tallyman sinks resume --reviewed`",
      false},
     {"file_copy_changed", "Delivered files have changed at the destination",
      "See `tallyman park list --kept`, move the changed files away, then run `tallyman park retry "
@@ -25,7 +27,9 @@ static const struct problem_kind kinds[] = {
 static const char query[] =
     "SELECT project, CASE 1 WHEN instr(purge_error, '" KEPT_MISSING "') THEN 0"
     " WHEN instr(purge_error, '" KEPT_CHANGED "') THEN 1 ELSE 2 END,"
-    " sum(member_count), sum(size_bytes) FROM packages INDEXED BY packages_purge"
+    " sum(member_count), sum(size_bytes), max((SELECT next_attempt_ms FROM deliveries d"
+    " WHERE d.package_id = p.package_id) = " INDEX_RESTORED_UNCONFIRMED ")"
+    " FROM packages p INDEXED BY packages_purge"
     " WHERE purge_ms <= ?1 AND purged_at IS NULL AND purge_error <> '' GROUP BY 1, 2";
 
 static int raise_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -37,8 +41,11 @@ static int raise_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
     (void)ctx;
     (void)e;
     delivery_reader_take(project, sizeof project, db_column(row, 0));
-    problem_raise(kind, project, "%lld local %s (%lld bytes) kept past the retention", files,
-                  files == 1 ? "file" : "files", (long long)sqlite3_column_int64(row, 3));
+    problem_raise(kind, project, "%lld local %s (%lld bytes) %s", files,
+                  files == 1 ? "file" : "files", (long long)sqlite3_column_int64(row, 3),
+                  sqlite3_column_int(row, 4) != 0
+                      ? "not confirmed at the destination since a restore"
+                      : "kept past the retention");
     return 0;
 }
 

@@ -87,7 +87,7 @@ int purge_schedule_set(struct delivery_index *ix, const char *package_id, int64_
             ? r
             : sql_run(ix->db,
                       "UPDATE deliveries SET next_attempt_ms = 0"
-                      " WHERE package_id = ?1 AND +next_attempt_ms = " INDEX_CHECK_REQUESTED,
+                      " WHERE package_id = ?1 AND +next_attempt_ms <= " INDEX_CHECK_REQUESTED,
                       SQL_ARGS(ID(package_id)), e);
     return delivery_index_end(ix, r, e);
 }

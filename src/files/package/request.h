@@ -15,9 +15,13 @@
 #define REQUESTS_FOLDER "requests"
 #define REQUESTS_MAX    1000 /* that may wait; more are refused */
 
+#define REQUEST_ALL_FILES "00000000000000000000000000000000" /* in place of an object ID */
+
 /* X(symbol, the end of the name) */
-#define REQUEST_KINDS(X) \
-    X(RETRY, "retry")    \
+#define REQUEST_KINDS(X)                        \
+    X(RETRY, "retry")                           \
+    X(RESTORED, "restored") /* see recheck.h */ \
+    X(REVIEWED, "reviewed") /* see recheck.h */ \
     X(IDENTITY, "identity") /* send it as it is, though its project merges */
 enum request_kind {
 #define X(sym, name) REQUEST_##sym,

@@ -52,23 +52,14 @@ static int mark_restored(struct sqlite3 *db, struct err *e)
 }
 
 /* An older schema may lack the table. */
-static int count_rows(struct sqlite3 *db, const char *table, const char *condition, int64_t *count,
-                      struct err *e)
+static int count_mutations(struct sqlite3 *db, int64_t *count, struct err *e)
 {
-    char sql[120];
-    int r = sql_numbers(db, "SELECT count(*) FROM sqlite_master WHERE name = ?1",
-                        SQL_ARGS(SQL_CSTR(table)), count, e);
+    int r =
+        db_number(db, "SELECT 1 FROM sqlite_master WHERE name = 'mutation_outbox'", 0, count, e);
 
-    (void)snprintf(sql, sizeof sql, "SELECT count(*) FROM %s WHERE %s", table, condition);
-    return r != 0 || *count == 0 ? r : db_number(db, sql, 0, count, e);
-}
-
-static int count_unfinished(struct sqlite3 *db, struct restored_work *out, struct err *e)
-{
-    int r = count_rows(db, "project_deletions", "finished_ms IS NULL", &out->deletions, e);
-
-    r = r != 0 ? r : count_rows(db, "mutation_outbox", "true", &out->mutations, e);
-    return r != 0 ? r : count_rows(db, "pipelines", "true", &out->pipelines, e);
+    return r != 0 || *count == 0
+               ? r
+               : db_number(db, "SELECT count(*) FROM mutation_outbox", 0, count, e);
 }
 
 /* A backup has no journal, so one that is here is from an interrupted restore. */
@@ -87,7 +78,7 @@ static int remove_journals(const char *data, struct err *e)
     return 0;
 }
 
-int store_commit_restored(const char *data, struct restored_work *out, struct err *e)
+int store_commit_restored(const char *data, int64_t *pending_mutations, struct err *e)
 {
     char path[PATH_BYTES];
     struct os_stat st;
@@ -105,7 +96,7 @@ int store_commit_restored(const char *data, struct restored_work *out, struct er
         (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);
         r = pipelines_fence(db, data, e);
         r = r != 0 ? r : mark_restored(db, e);
-        r = r != 0 ? r : count_unfinished(db, out, e);
+        r = r != 0 ? r : count_mutations(db, pending_mutations, e);
     }
     sqlite3_close(db);
     return r;

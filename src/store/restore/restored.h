@@ -6,15 +6,9 @@
 #include "store/sql.h"
 #include "store/store.h"
 
-/* What the backup was in the middle of. */
-struct restored_work {
-    int64_t deletions; /* of projects */
-    int64_t mutations, pipelines;
-};
-
 /* Marks DATA/tallyman.sqlite, if there is one, as restored, and raises its event id and revision
  * counters above anything issued after the backup. No server may be running. Durable on return. */
-int store_commit_restored(const char *data, struct restored_work *out, struct err *e) MUST_CHECK;
+int store_commit_restored(const char *data, int64_t *pending_mutations, struct err *e) MUST_CHECK;
 struct captured_counts {
     uint64_t accepted, undelivered;
     bool any_delivered;

@@ -44,7 +44,7 @@ def deliver(client, count, event="old"):
 def restore(workdir, name):
     result = tallyman("restore", workdir / "backup", "--data", workdir / name)
     assert result.returncode == 0, result.stderr
-    return result.stderr
+    return result.stdout
 
 
 @pytest.fixture
@@ -82,7 +82,7 @@ def test_a_restored_deletion_waits_although_it_was_reviewed_before(shop, make_se
     deliver(shop, 100, "new")
     shop.server.stop()
 
-    assert "unfinished project deletions: 1" in restore(workdir, "copy")
+    assert f"tallyman project delete {shop.name} --reviewed" in restore(workdir, "copy")
     shop.server = make_server(*shop.server.args, name="copy")
     wait_for(lambda: problems(shop) == [("deletion_needs_review", shop.name)])
     assert f"delete {shop.name}: needs review: ClickHouse has 100 rows" in shop.server.cli("sinks", "resume").stdout

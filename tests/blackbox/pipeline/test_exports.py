@@ -361,7 +361,7 @@ def test_a_restored_copy_deletes_no_export_before_review(make_server, workdir, m
         export.server.cli("backup", workdir / "backup", check=0)
         export.server.stop()
         restored = tallyman("restore", workdir / "backup", "--data", workdir / "copy")
-        assert "paused webhooks and exports: 1" in restored.stderr
+        assert restored.stdout.count("--reviewed --adopt") == 1
         copy = export.server = make_server(*export.server.args, name="copy", env=ENV)
         copy.cli("sinks", "resume", check=0)
         before = export.bucket.keys()

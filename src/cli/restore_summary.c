@@ -1,0 +1,197 @@
+/* The commands and their comments can be pasted into a shell as they are. */
+#include "cli/restore_summary.h"
+
+#include "base/text.h"
+#include "term/output.h"
+#include "json/read.h"
+#include "json/writer.h"
+
+#define SHOWN_BYTES 160 /* of a setting's value; JSON output has all of it */
+#define SHELL_SAFE  "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-./"
+
+/* Appends a string field. False if it is null. */
+static bool put_field(struct buf *out, struct slice object, const char *name)
+{
+    struct slice value, inner;
+    bool found = json_member(object, slice_cstr(name), &value) && json_string_raw(value, &inner);
+
+    if (found) {
+        json_unescape(inner, out);
+    }
+    return found;
+}
+
+static bool is_null(struct slice object, const char *name)
+{
+    struct slice value;
+
+    return json_member(object, slice_cstr(name), &value) && json_type_of(value) == JSON_NULL;
+}
+
+static struct slice array_in(const struct buf *json)
+{
+    return json->len > 0 ? buf_slice(json) : SLICE("[]");
+}
+
+static bool is_newest(const struct restore_result *t)
+{
+    return t->newest == 0 && t->unreviewed.code == 0;
+}
+
+/* ---- what is paused ---- */
+
+static void put_shell_word(struct buf *out, const char *word)
+{
+    if (word[strspn(word, SHELL_SAFE)] == '\0') {
+        buf_put_cstr(out, word);
+        return;
+    }
+    buf_put_char(out, '\'');
+    for (; *word != '\0'; word++) {
+        buf_put_slice(out, *word == '\'' ? SLICE("'\\''") : slice_of(word, 1));
+    }
+    buf_put_char(out, '\'');
+}
+
+/* Empties both buffers. */
+static void put_step(struct buf *out, struct buf *what, struct buf *command, const char *data)
+{
+    buf_put_cstr(command, " --data ");
+    put_shell_word(command, data);
+    jw_object(out, NULL);
+    jw_text(out, "what", buf_slice(what));
+    jw_text(out, "command", buf_slice(command));
+    jw_end_object(out);
+    buf_clear(what);
+    buf_clear(command);
+}
+
+static void put_steps(struct buf *out, const struct restore_result *t, const char *data)
+{
+    struct json_iter it = json_iter_array(array_in(&t->summary.paused));
+    struct buf what = {0}, command = {0};
+
+    buf_put_cstr(&what, "deliveries, and backups to the same bucket");
+    if (t->pending_mutations != 0) {
+        buf_printf(&what, "; pending corrections and deletions of events: %lld",
+                   (long long)t->pending_mutations);
+    }
+    if (t->files_to_check != 0) {
+        buf_printf(&what, "; files to look for in directory destinations: %lld",
+                   (long long)t->files_to_check);
+    }
+    buf_put_cstr(&command, "tallyman sinks resume");
+    put_step(out, &what, &command, data);
+    for (struct slice step; json_next_element(&it, &step);) {
+        put_field(&what, step, "what");
+        buf_put_cstr(&command, "tallyman ");
+        put_field(&command, step, "command");
+        put_step(out, &what, &command, data);
+    }
+    buf_free(&what);
+    buf_free(&command);
+}
+
+void restore_summary_put_json(struct buf *out, const struct restore_result *result,
+                              const char *data)
+{
+    bool known = result->summary.compared || is_newest(result);
+
+    jw_cstr(out, "made_at", result->about.made_at);
+    jw_raw(out, "differences", known ? array_in(&result->summary.differences) : SLICE("null"));
+    jw_array(out, "paused");
+    put_steps(out, result, data);
+    jw_end_array(out);
+}
+
+/* ---- as text ---- */
+
+static void print_line(struct buf *line)
+{
+    output_mask_controls(line->ptr, line->len);
+    output_put(SLICE("  "));
+    output_put(buf_slice(line));
+    output_put(SLICE("\n"));
+    buf_free(line);
+}
+
+static void put_value(struct buf *line, struct slice difference, const char *side)
+{
+    struct buf value = {0};
+
+    if (!put_field(&value, difference, side)) {
+        buf_put_cstr(&value, "not set");
+    }
+    buf_put_slice(line, text_shorten(buf_slice(&value), SHOWN_BYTES));
+    buf_put_cstr(line, value.len > SHOWN_BYTES ? "..." : "");
+    buf_free(&value);
+}
+
+static void print_difference(struct slice difference)
+{
+    struct buf line = {0};
+
+    put_field(&line, difference, "project");
+    buf_put_cstr(&line, ": ");
+    if (put_field(&line, difference, "setting")) {
+        buf_put_cstr(&line, " is ");
+        put_value(&line, difference, "restored");
+        buf_put_cstr(&line, " (newest: ");
+        put_value(&line, difference, "newest");
+        buf_put_char(&line, ')');
+    } else if (is_null(difference, "newest")) {
+        buf_put_cstr(&line, "the project was deleted later, and is back");
+    } else {
+        buf_put_cstr(&line, "the project was created later, and is missing");
+    }
+    print_line(&line);
+}
+
+static void print_differences(const struct restore_result *t)
+{
+    struct slice all = array_in(&t->summary.differences);
+    struct json_iter it = json_iter_array(all);
+
+    if (is_newest(t)) {
+        output_printf("This is the newest backup.\n");
+    } else if (!t->summary.compared) {
+        output_printf("The newest backup could not be compared: check each project's settings.\n");
+    } else if (slice_eq(all, SLICE("[]"))) {
+        output_printf("The newest backup, of %s, has the same projects and settings.\n",
+                      t->newest_made_at);
+    } else {
+        output_printf("The newest backup, of %s, differs. Repeat the changes that you need:\n",
+                      t->newest_made_at);
+    }
+    for (struct slice difference; json_next_element(&it, &difference);) {
+        print_difference(difference);
+    }
+}
+
+static void print_field(const char *prefix, struct slice step, const char *name)
+{
+    struct buf line = {0};
+
+    buf_put_cstr(&line, prefix);
+    put_field(&line, step, name);
+    print_line(&line);
+}
+
+void restore_summary_print(const struct restore_result *result, const char *data)
+{
+    struct buf steps = {0};
+    struct slice step;
+
+    output_printf("\nThe data is from %s. Anything accepted later is missing.\n",
+                  result->about.made_at);
+    print_differences(result);
+    output_printf("These are paused. Stop the original server, start this one, then run:\n");
+    buf_put_char(&steps, '[');
+    put_steps(&steps, result, data);
+    buf_put_char(&steps, ']');
+    for (struct json_iter it = json_iter_array(array_in(&steps)); json_next_element(&it, &step);) {
+        print_field("# ", step, "what");
+        print_field("", step, "command");
+    }
+    buf_free(&steps);
+}

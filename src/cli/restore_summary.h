@@ -1,0 +1,12 @@
+/* restore_summary: the list that ends a restore. */
+#ifndef CLI_RESTORE_SUMMARY_H
+#define CLI_RESTORE_SUMMARY_H
+
+#include "backup/backup.h"
+
+void restore_summary_print(const struct restore_result *result, const char *data);
+/* The same, as further fields of an open JSON object. */
+void restore_summary_put_json(struct buf *out, const struct restore_result *result,
+                              const char *data);
+
+#endif

@@ -1,0 +1,82 @@
+/* The state is in next_attempt_ms, which a verified delivery does not otherwise need. */
+#include "files/package/recheck.h"
+
+#include "files/package/delivery_index_internal.h"
+#include "files/package/kept_copies.h"
+#include "files/package/request.h"
+#include "os/file.h"
+#include "store/sql.h"
+#include "store/verify/verify_internal.h"
+
+#define TO_CHECK                                          \
+    " FROM deliveries d JOIN packages USING (package_id)" \
+    " WHERE d.state = 'verified' AND sink = 'directory' AND purged_at IS NULL"
+#define UNCONFIRMED                                              \
+    "SELECT package_id FROM deliveries WHERE state = 'verified'" \
+    " AND next_attempt_ms = " INDEX_RESTORED_UNCONFIRMED
+#define WAS_MISSING "instr(purge_error, '" KEPT_MISSING "') = 1"
+
+static const struct request restored = {REQUEST_ALL_FILES, REQUEST_RESTORED};
+static const struct request reviewed = {REQUEST_ALL_FILES, REQUEST_REVIEWED};
+
+int recheck_request(const char *data, int64_t *files, struct err *e)
+{
+    char path[OS_PATH_BYTES];
+    struct sqlite3 *db = NULL;
+    struct err ignored;
+
+    *files = 0;
+    if (os_is_missing(data, DELIVERY_FILE)) {
+        return 0; /* a rebuilt index sends every local copy again */
+    }
+    bool counted = path_join(path, data, DELIVERY_FILE, &ignored) == 0 &&
+                   verify_open_read_only(path, DELIVERY_FILE, &db, &ignored) == 0 &&
+                   db_number(db, "SELECT sum(member_count)" TO_CHECK, 0, files, &ignored) == 0;
+    sqlite3_close(db);
+    return counted && *files == 0 ? 0 : request_put(data, &restored, e);
+}
+
+int recheck_request_review(const char *data, struct err *e)
+{
+    return os_is_missing(data, DELIVERY_FILE) ? 0 : request_put(data, &reviewed, e);
+}
+
+int recheck_begin(struct delivery_index *ix, const char *data, struct err *e)
+{
+    if (!request_waits(data, &restored)) {
+        return 0;
+    }
+    return db_exec(ix->db,
+                   "UPDATE deliveries SET next_attempt_ms = " INDEX_RESTORED_DUE
+                   " WHERE next_attempt_ms <> " INDEX_CHECK_REQUESTED
+                   " AND package_id IN (SELECT package_id" TO_CHECK ")",
+                   e);
+}
+
+/* The purge is scheduled first, so that a crash between the two leaves the check due. */
+int recheck_postpone(struct delivery_index *ix, const char *package_id, int64_t due_ms,
+                     int64_t now_ms, const char *cause, struct err *e)
+{
+    int r = delivery_index_purge_retry(ix, package_id, now_ms / 1000, due_ms, cause, e);
+
+    return r != 0 ? r
+                  : sql_run(ix->db,
+                            "UPDATE deliveries SET next_attempt_ms = " INDEX_RESTORED_UNCONFIRMED
+                            " WHERE package_id = ?1 AND +next_attempt_ms = " INDEX_RESTORED_DUE,
+                            SQL_ARGS(SQL_TEXT(slice_cstr(package_id))), e);
+}
+
+/* A purge that is due reads the retention itself, and is rescheduled if that has not ended. */
+int recheck_review(struct delivery_index *ix, int64_t now_ms, struct err *e)
+{
+    static const char make_due[] = "UPDATE packages SET purge_ms = ?1 WHERE " WAS_MISSING
+                                   " AND package_id IN (" UNCONFIRMED ")";
+    static const char unmark[] =
+        "UPDATE deliveries SET next_attempt_ms = 0 WHERE package_id IN (SELECT package_id"
+        " FROM packages WHERE " WAS_MISSING " AND package_id IN (" UNCONFIRMED "))";
+    int r = delivery_index_begin(ix, e);
+
+    r = r != 0 ? r : sql_run(ix->db, make_due, SQL_ARGS(SQL_INT(now_ms)), e);
+    r = r != 0 ? r : db_exec(ix->db, unmark, e);
+    return delivery_index_end(ix, r, e);
+}

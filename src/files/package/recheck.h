@@ -1,0 +1,25 @@
+/* recheck: a directory destination may have stayed on the machine that made a backup. So
+ * after a restore, each package that has a local copy is checked there again.
+ *
+ * The delivery process owns the index, so others leave it a request. A package that fails the check
+ * keeps its local copy until it passes, is sent again, or the operator has reviewed it. */
+#ifndef FILES_PACKAGE_RECHECK_H
+#define FILES_PACKAGE_RECHECK_H
+
+#include "files/package/delivery_index.h"
+
+/* Requests the check, durably, and counts the files that it covers. */
+int recheck_request(const char *data, int64_t *files, struct err *e) MUST_CHECK;
+/* Requests that the files reported as missing are taken as collected by consumers. */
+int recheck_request_review(const char *data, struct err *e) MUST_CHECK;
+
+/* ---- for the delivery process ---- */
+/* Marks the packages if the check was requested. Call it before any purge starts. */
+int recheck_begin(struct delivery_index *ix, const char *data, struct err *e) MUST_CHECK;
+/* Records a failed check, which is repeated at due_ms. */
+int recheck_postpone(struct delivery_index *ix, const char *package_id, int64_t due_ms,
+                     int64_t now_ms, const char *cause, struct err *e) MUST_CHECK;
+/* Returns the packages that were found missing to their ordinary retention. */
+int recheck_review(struct delivery_index *ix, int64_t now_ms, struct err *e) MUST_CHECK;
+
+#endif

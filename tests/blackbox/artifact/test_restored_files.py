@@ -1,0 +1,74 @@
+"""After a restore, directory destinations are checked again."""
+import shutil
+
+import pytest
+from file_delivery import running
+from test_retention import change, delivered, problems
+from waiting import wait_for
+
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+
+
+@pytest.fixture
+def world(workdir):
+    with running(workdir) as started:
+        yield started
+
+
+def restore(world):
+    assert world.server.stop() == 0
+    world.cli("backup", world.workdir / "backup")
+    shutil.rmtree(world.data)
+    return world.cli("restore", world.workdir / "backup", "--verify").stdout
+
+
+def test_missing_files_are_delivered_again(world):
+    place, absent, deleted = (world.directory_project() for _ in range(3))
+    lost, intact, changed = (delivered(world, place) for _ in range(3))
+    homeless, unwanted = delivered(world, absent), delivered(world, deleted)
+    world.cli("project", "delete", deleted.name, "--yes", "--wait", 60)
+    assert "files to look for in directory destinations: 5" in restore(world)
+    for folder in place / lost.id, absent, deleted / unwanted.id:
+        shutil.rmtree(folder)
+    (place / changed.id / "a.bin").write_bytes(b"other")
+    written = (place / intact.id / "a.bin").stat().st_mtime_ns
+    world.server.start()
+    world.cli("sinks", "resume")
+
+    world.wait_kept(changed, "has changed")
+    world.wait_kept(homeless, "cannot be checked")
+    assert list(problems(world, absent)) == ["file_purge_blocked"]
+    absent.mkdir()
+    for file, directory in (lost, place), (homeless, absent):
+        wait_for((directory / file.id / "a.bin").exists)
+        world.check_delivered(file, directory)
+    assert list(problems(world, place)) == ["file_copy_changed"] and problems(world, absent) == {}
+    assert (place / intact.id / "a.bin").stat().st_mtime_ns == written and not any(deleted.iterdir())
+
+
+def test_a_file_that_consumers_may_have_removed_is_kept_until_a_review(world):
+    place = world.directory_project("--consumers-remove")
+    lost, collected, present = (delivered(world, place, b"12345") for _ in range(3))
+    world.cli("sinks", "pause")
+    change(world, place, "--retention=1s")
+    restore(world)
+    for file in lost, collected:
+        shutil.rmtree(place / file.id)
+    world.cli("sinks", "resume", "--reviewed")  # nothing has been reported yet, so this confirms nothing
+    world.server.start()
+    world.wait_purged(present)
+    assert world.server.stop() == 0
+    world.server.start()
+    world.wait_purged(world.accept(place, name="a.bin"))
+    for file in lost, collected:
+        world.wait_kept(file, "is missing")
+    assert problems(world, place) == {
+        "file_copy_missing": "2 local files (10 bytes) not confirmed at the destination since a restore"}
+    assert lost.id in world.cli("park", "list", "--kept").stdout
+
+    world.cli("park", "retry", lost.id)
+    world.cli("sinks", "resume", "--reviewed")
+    for file in lost, collected:
+        world.wait_purged(file)
+    assert (place / lost.id / "a.bin").read_bytes() == lost.content and not (place / collected.id).exists()
+    assert problems(world, place) == {}

@@ -1,0 +1,118 @@
+"""The list that ends a restore."""
+import json
+import os
+import subprocess
+
+import pytest
+from conftest import BINARY, tallyman
+from mutation_client import Client
+from test_webhooks import Hook, receiver, start  # noqa: F401 (fixtures)
+from upgrade.upgrade_support import unpack
+from waiting import wait_for
+
+pytestmark = pytest.mark.integration
+
+
+def restore(workdir, name, *args):
+    result = tallyman("restore", str(workdir / "backup"), "--data", str(workdir / name), *args)
+    assert result.returncode == 0 and "incomplete" not in result.stderr, result.stderr
+    return result.stdout
+
+
+def differences(workdir, name):
+    listed = json.loads(restore(workdir, name, "--number", "1", "--json"))["differences"]
+    return listed and [(d["project"], d["setting"], d["restored"], d["newest"]) for d in listed]
+
+
+def commands(server, workdir):
+    def cli(line, *more):
+        return server.cli(*line.split(), *map(str, more), check=0).stdout
+
+    return cli, lambda: cli("backup --keep 9", workdir / "backup")
+
+
+@pytest.mark.no_engine
+def test_projects_and_settings_that_differ_are_named(server, workdir):
+    cli, back_up = commands(server, workdir)
+    (workdir / "out").mkdir()
+    cli("project create shop --directory", workdir / "out")
+    for project in "gone", "reused", "longer", "shorter", "cleared":
+        cli("project create", project)
+    for project in "longer", "shorter", "cleared":
+        cli("event-retention set --days 30 --yes", project)
+    back_up()
+    cli("project set shop --require-key --no-require-checksum --cookieless --timezone Europe/Berlin --page-groups", '["/a/*"]')
+    cli("limit set shop --events-per-minute 600")
+    cli("saved-query save shop one", "SELECT\n1")
+    for project, days in ("shop", 90), ("longer", 60), ("shorter", 7):
+        cli("event-retention set --yes --days", days, project)
+    cli("event-retention clear cleared")
+    for project in "gone", "reused":
+        cli("project delete --yes --wait 60", project)
+    cli("project create reused")
+    back_up()
+
+    assert differences(workdir, "json") == [
+        ("cleared", "event_retention.days", "30", None),
+        ("gone", None, "exists", None),
+        ("longer", "event_retention.days", "30", "60"),
+        ("reused", None, "exists", None),
+        ("reused", None, None, "exists"),
+        ("shop", "artifact_projects.require_checksum", None, "false"),
+        ("shop", "artifact_projects.require_key", None, "true"),
+        ("shop", "cookieless_projects", None, "on"),
+        ("shop", "event_retention.days", None, "90"),
+        ("shop", "project_limits.events_per_minute", None, "600"),
+        ("shop", "project_time_zones.zone", None, "Europe/Berlin"),
+        ("shop", "saved_queries[one].text", None, "SELECT\n1"),
+        ("shorter", "event_retention.days", "30", "7")]
+    text = restore(workdir, "text", "--number", "1")
+    for expected in ("gone: the project was deleted later, and is back", "reused: the project was created later",
+                     "shop: artifact_projects.require_key is not set (newest: true)", "(newest: SELECT?1)",
+                     "clear cleared ", "set longer --days 60 ", "set shorter --days 30 "):
+        assert expected in text
+    assert "This is the newest backup." in restore(workdir, "newest")
+
+    (workdir / "backup/tree-000002/tallyman.sqlite").write_bytes(b"damaged")
+    assert differences(workdir, "unknown") is None
+    assert "could not be compared" in restore(workdir, "unknown-text", "--number", "1")
+
+
+@pytest.mark.no_asan
+def test_traffic_is_no_difference_and_the_commands_resume_everything(start, receiver, workdir):  # noqa: F811
+    client = Client(start())
+    cli, back_up = commands(client.server, workdir)
+    Hook(client, receiver.url)
+    cli("project set --cookieless --enrich", client.name)
+    cli("limit set --events-per-minute 600 --stored-size 1GB", client.name)
+    cli("event-retention set --days 30 --yes", client.name)
+    for _ in range(2):
+        client.capture_all([{"event": "old", "properties": {"$set": {"plan": "free"}}}] * 3)
+        client.settle()
+        back_up()
+    assert client.server.stop() == 0
+
+    text = restore(workdir, "it's new", "--number", "1")
+    assert "has the same projects and settings" in text
+    (workdir / "it's new").rename(workdir / "new")
+    (workdir / "it's new").symlink_to("new")
+    client.server = start(name="new")
+    script = text.split("then run:\n")[1].replace(" --days ", " --yes --days ")  # there is no terminal to confirm on
+    subprocess.run(["bash", "-ec", 'tallyman() { "$0" "$@"; }\n' + script, os.path.abspath(BINARY)], check=True)
+    client.capture_all([{"event": "resumed"}])
+    wait_for(lambda: "resumed" in json.dumps(receiver.items))
+    wait_for(lambda: client.request("GET", "/api/v1/status").json["problems"] == [])
+
+
+@pytest.mark.no_engine
+@pytest.mark.parametrize("release", ["20aeac3", "17d18e1b"])
+def test_a_backup_with_an_older_schema_is_compared(make_server, workdir, release):
+    unpack(release, workdir)
+    restore(workdir, "upgraded")
+    server = make_server(name="upgraded")
+    cli, back_up = commands(server, workdir)
+    cli("project set shop --timezone Asia/Kathmandu")
+    assert server.stop() == 0
+    back_up()
+    assert [(project, setting, newest) for project, setting, _, newest in differences(workdir, "older")] == [
+        ("shop", "project_time_zones.zone", "Asia/Kathmandu")]
