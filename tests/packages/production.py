@@ -166,7 +166,7 @@ def serve(minio):
 def restore(_minio):
     token, receipts, promised = json.loads(pathlib.Path("promised.json").read_text())
     eventually(lambda: sh("tallyman project list --json"), "the new, empty server")
-    steps, resume = blocks("Restore on a new machine")
+    steps, resume = blocks("Replace a lost machine")
     sh(steps)
     wait_until_public()
     sh(resume)
@@ -174,6 +174,7 @@ def restore(_minio):
     eventually(events, "the engine")
     assert state(receipts) == promised
     sh(f"tallyman artifact {receipts[1]['object_id']} --wait 120; cmp reel-2.mov /var/spool/tallyman/*/reel-2.mov")
+    eventually(lambda: sh("cmp reel-1.mov /var/spool/tallyman/*/reel-1.mov") == "", "the second delivery")
 
     sh(f"""curl -fsS {URL}/capture -d '{{"api_key":"{token}","event":"third","distinct_id":"u1"}}'""")
     eventually(lambda: '"third"' in events(), "a new event")
