@@ -31,13 +31,18 @@ def commands(server, workdir):
     return cli, lambda: cli("backup --keep 9", workdir / "backup")
 
 
-@pytest.mark.no_engine
+def wait_for_engine(server, project):
+    wait_for(lambda: server.cli("query", "SELECT count() FROM events", "--project", project).returncode == 0, seconds=60)
+
+
+@pytest.mark.no_asan
 def test_projects_and_settings_that_differ_are_named(server, workdir):
     cli, back_up = commands(server, workdir)
     (workdir / "out").mkdir()
     cli("project create shop --directory", workdir / "out")
     for project in "gone", "reused", "longer", "shorter", "cleared":
         cli("project create", project)
+    wait_for_engine(server, "shop")
     for project in "longer", "shorter", "cleared":
         cli("event-retention set --days 30 --yes", project)
     back_up()
@@ -82,6 +87,7 @@ def test_projects_and_settings_that_differ_are_named(server, workdir):
 def test_traffic_is_no_difference_and_the_commands_resume_everything(start, receiver, workdir):  # noqa: F811
     client = Client(start())
     cli, back_up = commands(client.server, workdir)
+    wait_for_engine(client.server, client.name)
     Hook(client, receiver.url)
     cli("project set --cookieless --enrich", client.name)
     cli("limit set --events-per-minute 600 --stored-size 1GB", client.name)
@@ -97,6 +103,7 @@ def test_traffic_is_no_difference_and_the_commands_resume_everything(start, rece
     (workdir / "it's new").rename(workdir / "new")
     (workdir / "it's new").symlink_to("new")
     client.server = start(name="new")
+    wait_for_engine(client.server, client.name)
     script = text.split("then run:\n")[1].replace(" --days ", " --yes --days ")  # there is no terminal to confirm on
     subprocess.run(["bash", "-ec", 'tallyman() { "$0" "$@"; }\n' + script, os.path.abspath(BINARY)], check=True)
     client.capture_all([{"event": "resumed"}])
