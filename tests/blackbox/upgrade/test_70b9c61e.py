@@ -1,0 +1,68 @@
+"""The current build opens and restores the data of release 70b9c61e (0.5.0), and keeps what its commands print.
+
+make_70b9c61e.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
+"""
+import pytest
+
+import test_20aeac3
+import upgrade_support as support
+from conftest import free_port
+from real_minio import chosen_store
+from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from upgrade_support import assert_contains
+from world_20aeac3 import S3_ADDRESS
+from world_70b9c61e import Site
+
+pytestmark = pytest.mark.costly
+RELEASED = support.recording("70b9c61e")
+proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
+
+
+@pytest.fixture
+def upgraded(workdir, proxy, request):
+    """A server, not yet started, on the released data directory or on its restored backup."""
+    support.unpack("70b9c61e", workdir)
+    server = support.FixtureServer(workdir, request.param, proxy.flags)
+    server.is_restored = request.param == "restored"
+    if server.is_restored:
+        server.cli("restore", "backup", "--verify", check=0)
+    yield server
+    server.stop()
+    print(server.log[-8000:])
+
+
+def check_imports_add_nothing_twice(site):
+    for name, totals in site.import_files().items():
+        assert (totals["imported"], totals["duplicates"]) == (0, RELEASED["imports"][name]["imported"]), name
+    assert site.imported() == RELEASED["imported"]
+
+
+@both_copies
+def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded, proxy):
+    site = open_whole(upgraded, Site, RELEASED)
+    if not upgraded.is_restored:
+        check_interface(upgraded, RELEASED)
+    check_work_finishes(site, RELEASED)
+    check_status_fields(site, RELEASED)
+    check_imports_add_nothing_twice(site)
+    assert site.file_notices(proxy.receiver, reviewed=upgraded.is_restored) == RELEASED["metadata"]
+    check_history_continues(upgraded)
+    upgraded.cli("backup", "backup", check=0)
+    upgraded.cli("verify", "--chain", check=0)
+
+
+@pytest.mark.integration
+@both_copies
+def test_the_export_continues_with_each_event_once(upgraded, proxy, workdir):
+    minio = chosen_store()(workdir / "minio", free_port())
+    minio.secret_key = RELEASED["s3_secret"]
+    with minio:
+        blog = Site(upgraded.start(), RELEASED).open().project("blog")
+        proxy.ports[S3_ADDRESS], blog.bucket = minio.port, minio.bucket("exports")
+        objects = support.load_bucket(blog.bucket, workdir)
+        upgraded.cli("sinks", "resume", check=0)
+        blog.resume(reviewed=upgraded.is_restored, adopt=upgraded.is_restored)
+        _, rows = blog.published(RELEASED["last_write"])
+        assert {key: blog.bucket.get(key) for key in objects} == objects
+    assert [row["event"] for row in rows] == ["exported", "delivered", "queued"]
+    assert_contains(rows, RELEASED["exported"], "rows")

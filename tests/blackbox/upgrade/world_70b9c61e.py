@@ -1,0 +1,49 @@
+"""Steps on the data of release 70b9c61e, shared by its test and the script that writes it."""
+import copy
+import json
+
+import world_edfd2b29
+from session_checks import ask
+from world_20aeac3 import StoredHook
+
+REPORTS = {"traffic": {}, "trend": {"event": "signup", "breakdown": "plan"},
+           "funnel": {"steps": ["$pageview", "signup"]}, "retention": {"event": "$pageview", "return_event": "signup"}}
+COMMANDS = ["saved-report list shop", "saved-report run shop missing",
+            *(f"saved-report run shop {name} --format csv" for name in REPORTS),
+            "saved-report run shop traffic --table pages --format spreadsheet",
+            "import csv imports/csv --dry-run --json", *world_edfd2b29.COMMANDS]
+
+
+class Site(world_edfd2b29.Site):
+    """`blog` has the export, and `scans` the uploads with metadata. Each file in `imports` has a project."""
+
+    def project(self, name):
+        other = copy.copy(self)
+        other.name = name
+        return other
+
+    def import_files(self):
+        """Returns the totals of each file."""
+        names = sorted(path.name for path in (self.server.data.parent / "imports").iterdir())
+        return {name: json.loads(self.server.cli("import", name, f"imports/{name}", "--json", check=0).stdout)
+                for name in names}
+
+    def imported(self):
+        """The stored rows of the imports, and the number of persons that they have built."""
+        projects = tuple(self.stored["imports"])
+        rows = self.table("SELECT project, uuid, event, distinct_id, timestamp, properties "
+                          f"FROM tallyman.events_v2 FINAL WHERE project IN {projects} ORDER BY event_id")
+        persons = {name: ask(self.project(name), "query", {"sql": "select count() from persons"})["data"]
+                   for name in projects}
+        return {"rows": rows, "persons": persons}
+
+    def file_notices(self, receiver, **review):
+        """Resumes the webhook of `scans`, and returns the metadata that it sends, by file."""
+        hook = StoredHook(self.project("scans"), self.stored["notices"])
+        hook.do("resume", **review)
+        hook.wait(delivered=len(self.stored["metadata"]))
+        return {item["data"]["object_id"]: item["data"]["metadata"] for item in receiver.items}
+
+    def contents(self):
+        return {**super().contents(), "saved_reports": self.request("GET", "saved-reports").json,
+                "page_groups": self.request("GET", "/api/v1/projects/shop").json["page_groups"]}
