@@ -15,6 +15,7 @@
 #   make sabotage   builds with one protection removed each; all must be killed
 #
 # V picks the variant (release, asan, tsan, cov), CC the compiler, B the build folder.
+# CPPFLAGS, CFLAGS, LDFLAGS and PKG_CONFIG_PATH find libraries in another prefix (docs/install.md).
 # WERROR=1 makes warnings errors, as the test tiers do. ccache is used if it is installed; CCACHE= turns it off.
 
 MAKEFLAGS += -r
@@ -46,7 +47,7 @@ ifeq ($(V),fuzz)
 CC := clang
 endif
 
-ALL_CFLAGS := -std=c17 -D_GNU_SOURCE $(WARN) $(CFLAGS_$(V)) -Isrc -pthread $(CFLAGS)
+ALL_CFLAGS := -std=c17 -D_GNU_SOURCE $(WARN) $(CFLAGS_$(V)) -Isrc -pthread $(CPPFLAGS) $(CFLAGS)
 ALL_LDFLAGS := -pthread $(LDFLAGS_$(V)) $(LDFLAGS)
 # BLAKE3: a system library where pkg-config finds one, else the official C and assembly, which Debian
 # ships in librust-blake3-dev. The assembly picks its instructions at run time.
@@ -64,6 +65,8 @@ BLAKE3_CFLAGS := -DBLAKE3_USE_NEON=0
 endif
 BLAKE3_OBJ := $(patsubst %,$(B)/obj/blake3/%.o,$(BLAKE3_NAMES))
 BLAKE3_CFLAGS += -I$(BLAKE3_DIR)
+else
+BLAKE3_CFLAGS := $(shell pkg-config --cflags libblake3)
 endif
 # llhttp likewise: Debian 13 has the library, and Debian 12 has the C source in node-llhttp.
 LLHTTP_DIR ?= /usr/share/llhttp
@@ -73,9 +76,14 @@ LLHTTP_MISSING := llhttp was not found. Install libllhttp-dev or node-llhttp (sc
 ifeq ($(LLHTTP_LIBS),)
 LLHTTP_OBJ := $(patsubst %,$(B)/obj/llhttp/%.o,api http llhttp)
 LLHTTP_CFLAGS := -isystem $(LLHTTP_DIR) -isystem /usr/share/include/llhttp
+else
+LLHTTP_CFLAGS := $(shell pkg-config --cflags libllhttp)
 endif
+# Distributions keep libpq's header in different folders.
+LIBPQ_CFLAGS := $(shell pkg-config --cflags libpq 2>/dev/null)
+LIBPQ_LIBS := $(shell pkg-config --libs libpq 2>/dev/null || echo -lpq)
 
-LIBS := $(BLAKE3_LIBS) $(LLHTTP_LIBS) -lcjose -lcrypto -lcurl -lpq -lsqlite3 -llz4 -lmaxminddb -lpsl -lcsv -lzip -lzstd -lbrotlidec -lz -ldl
+LIBS := $(BLAKE3_LIBS) $(LLHTTP_LIBS) $(LIBPQ_LIBS) -lcjose -lcrypto -lcurl -lsqlite3 -llz4 -lmaxminddb -lpsl -lcsv -lzip -lzstd -lbrotlidec -lz -ldl
 
 # One short line a step; VERBOSE=1 shows the commands.
 Q := $(if $(VERBOSE),,@)
@@ -121,11 +129,12 @@ $(B)/obj/api/operations/openapi.o: src/api/operations/openapi_routes.json
 SQL_OBJ := $(patsubst src/%.sql,$(B)/obj/%.o,$(shell find src -name '*.sql'))
 $(SQL_OBJ): $(B)/obj/%.o: src/%.sql
 $(SQL_OBJ) $(B)/obj/console/console.o $(B)/obj/api/operations/openapi.o: export CCACHE_DISABLE = 1
+$(B)/obj/cluster/pg.o: ALL_CFLAGS += $(LIBPQ_CFLAGS)
 $(B)/obj/base/blake3.o: ALL_CFLAGS += $(BLAKE3_CFLAGS)
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CCACHE) $(CC) -std=c17 -O2 -g -w $(filter -fsanitize=address%,$(CFLAGS_$(V))) $(BLAKE3_CFLAGS) -c $< -o $@
+	$(Q)$(CCACHE) $(CC) -std=c17 -O2 -g -w $(filter -fsanitize=address%,$(CFLAGS_$(V))) $(BLAKE3_CFLAGS) $(CPPFLAGS) -c $< -o $@
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.S $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,AS,$@)
@@ -134,18 +143,24 @@ $(B)/obj/http/head.o: ALL_CFLAGS += $(LLHTTP_CFLAGS)
 $(B)/obj/llhttp/%.o: $(LLHTTP_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CCACHE) $(CC) -std=c17 -w $(CFLAGS_$(V)) $(CFLAGS) $(LLHTTP_CFLAGS) -c $< -o $@
+	$(Q)$(CCACHE) $(CC) -std=c17 -w $(CFLAGS_$(V)) $(CFLAGS) $(LLHTTP_CFLAGS) $(CPPFLAGS) -c $< -o $@
 
 $(B)/obj/tests/%.o: tests/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
 	$(Q)$(CCACHE) $(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
 
+# $(call require,LIBRARY,HEADER,CONDITION) checks the header that the compiler finds, which pkg-config may not know.
+require = echo '_Static_assert($(3), "too old");' | $(CC) $(CPPFLAGS) $(CFLAGS) -include $(2) -fsyntax-only -x c - || \
+          { echo 'Tallyman needs $(1) or later, with its headers. See docs/install.md.' >&2; exit 1; }
+
 # A changed compiler or flag rebuilds everything, except -Werror, which does not affect the output.
 RECORDED_FLAGS := $(CC) $(filter-out -Werror,$(ALL_CFLAGS))
 $(B)/flags: FORCE
 	$(if $(BLAKE3_LIBS)$(wildcard $(BLAKE3_DIR)/blake3.c),,$(error $(BLAKE3_MISSING)))
 	$(if $(LLHTTP_LIBS)$(wildcard $(LLHTTP_DIR)/llhttp.c),,$(error $(LLHTTP_MISSING)))
+	@$(call require,libcurl 7.87,curl/curlver.h,LIBCURL_VERSION_NUM >= 0x075700)
+	@$(call require,SQLite 3.38,sqlite3.h,SQLITE_VERSION_NUMBER >= 3038000)
 	@mkdir -p $(@D)
 	@printf '%s\n' '$(RECORDED_FLAGS)' | cmp -s - $@ || printf '%s\n' '$(RECORDED_FLAGS)' >$@
 .PHONY: FORCE
@@ -249,6 +264,7 @@ docs docs-check: $(B)/tallyman $(B)/reference-tables
 
 # ---- benchmarks' own programs ----
 vpath %.c bench/tools bench/peers
+$(B)/obj/bench/pg_%.o: ALL_CFLAGS += $(LIBPQ_CFLAGS)
 $(B)/obj/bench/%.o: %.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
@@ -262,19 +278,22 @@ $(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,files)
 $(B)/power/recorder.so: tests/power/recorder.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -std=c17 -D_GNU_SOURCE -O2 -g $(WARN) $(CFLAGS) -fPIC -shared -o $@ $<
+	$(Q)$(CC) -std=c17 -D_GNU_SOURCE -O2 -g $(WARN) $(CPPFLAGS) $(CFLAGS) -fPIC -shared -o $@ $<
 
 # ---- preloaded to run the tests two years ahead ----
 $(B)/clock-ahead.so: tests/clock/ahead.c $(B)/flags
 	$(call say,LINK,$@)
 	$(Q)$(CC) -std=c17 -D_GNU_SOURCE -O2 -Wall -fPIC -shared -o $@ $<
 
-.PHONY: install uninstall deb
+.PHONY: install uninstall deb compiled-in
 install: all
 install uninstall:
 	@B='$(B)' DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' packaging/install $@
 deb:
 	@B='$(B)' packaging/build-deb $(VERSION)
+# Prints a source file of each library that is compiled into the programs.
+compiled-in:
+	@echo $(if $(BLAKE3_OBJ),$(BLAKE3_DIR)/blake3.c) $(if $(LLHTTP_OBJ),$(LLHTTP_DIR)/llhttp.c)
 
 .PHONY: run run-cluster test test-integration test-full test-clients bench sabotage power tidy clean format
 run:

@@ -12,7 +12,7 @@
  * batches are numbered from there on, and rows are not counted. Durability is the server's
  * configuration, set and checked by scripts/bench. Prints the line of meter.h. */
 #include <getopt.h>
-#include <postgresql/libpq-fe.h>
+#include <libpq-fe.h>
 #include <stdbool.h>
 #include <sys/epoll.h>
 #include <unistd.h>

@@ -10,7 +10,7 @@
  * At the end the new rows must be as many as the new events among those acknowledged. Durability is
  * the server's configuration, set and counted by the scripts. Prints the line of meter.h. */
 #include <getopt.h>
-#include <postgresql/libpq-fe.h>
+#include <libpq-fe.h>
 #include <stdbool.h>
 #include <sys/epoll.h>
 #include <unistd.h>

@@ -3,7 +3,7 @@
  * tries the next. pg_run never reconnects, so a commit and its confirmation reach one server. */
 #include "cluster/pg.h"
 
-#include <postgresql/libpq-fe.h>
+#include <libpq-fe.h>
 #include <stdio.h>
 #include <stdlib.h>
 
