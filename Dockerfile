@@ -1,5 +1,6 @@
 # Builds the Debian packages and installs them in a clean image. See docs/install.md.
-FROM debian:12-slim AS build
+# Debian 13 has llhttp as a shared library, which gets security updates.
+FROM debian:13-slim AS build
 ARG ENGINE=1
 WORKDIR /src
 COPY scripts/setup scripts/packages scripts/lib.sh scripts/
@@ -7,7 +8,7 @@ RUN scripts/setup deb
 COPY . .
 RUN make deb
 
-FROM debian:12-slim
+FROM debian:13-slim
 # A fixed user id keeps volumes usable across image versions. The pipeline key and the token must not be in the image.
 RUN --mount=from=build,source=/src/build/deb,target=/packages \
     groupadd --system --gid 900 tallyman && \

@@ -20,10 +20,11 @@ services:
   caddy:
     image: caddy:2
     restart: unless-stopped
+    # IPv4 only: Docker would relay IPv6 connections from its own address, so those visitors would all share it.
     ports:
-      - "80:80"
-      - "443:443"
-      - "443:443/udp"
+      - "0.0.0.0:80:80"
+      - "0.0.0.0:443:443"
+      - "0.0.0.0:443:443/udp"
     volumes:
       - certificates:/data
     command: [sh, -c, 'printenv CADDYFILE >/etc/caddy/Caddyfile && exec caddy run --config /etc/caddy/Caddyfile']

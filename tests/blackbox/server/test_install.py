@@ -69,6 +69,28 @@ def test_the_installed_manual_has_no_dead_links(prefix):
     assert os.access(manual / "examples/test-disk", os.X_OK)
 
 
+def test_the_changelog_and_the_licence_notices_are_installed(prefix):
+    version = re.search(r"\d+\.\d+\.\d+", run(BINARY, "--version").stdout)[0]
+    assert f"\n## {version}\n" in (prefix / "share/doc/tallyman/CHANGELOG.md").read_text()
+    notices = (prefix / "share/doc/tallyman/copyright").read_text()
+    assert notices.startswith((ROOT / "LICENSE").read_text()) and "BLAKE3" in notices
+    assert f"{prefix}/share/tallyman/posthog-js/LICENSE" in notices
+
+
+@pytest.mark.parametrize("library, header, macro, minimum", [
+    ("libcurl 7.87", "curl/curlver.h", "LIBCURL_VERSION_NUM", 0x075700),
+    ("SQLite 3.38", "sqlite3.h", "SQLITE_VERSION_NUMBER", 3038000)])
+def test_the_build_refuses_a_library_that_is_too_old(tmp_path, library, header, macro, minimum):
+    def make(version):
+        (tmp_path / header).write_text(f"#define {macro} {version}\n")
+        return run("make", f"B={tmp_path}", f"{tmp_path}/flags", CPPFLAGS=f"-I{tmp_path}", MAKEFLAGS="")
+
+    (tmp_path / "curl").mkdir()
+    refused = make(minimum - 1)
+    assert refused.returncode != 0 and f"needs {library} or later" in refused.stderr
+    assert make(minimum).returncode == 0 and f"-I{tmp_path}" in (tmp_path / "flags").read_text()
+
+
 def test_every_command_has_a_man_page_and_completes(prefix, server):
     commands = re.findall(r'"x-command":"([^"]+?)(?:"| --)', server.get("/api/v1/openapi.json").body.decode())
     assert "project create" in commands
@@ -174,7 +196,21 @@ def test_a_container_generates_a_token_unless_it_is_given_one(prefix, workdir):
         mkdir /run/secrets /var/lib/tallyman-keys
         echo mine >$TALLYMAN_TOKEN_FILE
         container-entrypoint $check
-        ls /var/lib/tallyman-keys
+        [ ! -e $token ]
         rm $TALLYMAN_TOKEN_FILE
         for start in first second; do container-entrypoint $check; cat $token; done
+    """))
+
+
+@pytest.mark.privileged
+def test_a_container_generates_a_pipeline_key_unless_it_is_given_one(prefix, workdir):
+    assert re.fullmatch(r"([0-9a-f]{64})\n\1\n600\n", run_in_empty_system(prefix, workdir, """
+        key=/var/lib/tallyman-keys/pipeline.key
+        container-entrypoint $check  # The key cannot be written yet.
+        mkdir /var/lib/tallyman-keys
+        container-entrypoint --version >/dev/null
+        TALLYMAN_PIPELINE_KEY_FILE=/run/mine container-entrypoint $check
+        [ ! -e $key ]
+        for start in first second; do container-entrypoint $check; cat $key; done
+        stat -c %a $key
     """))
