@@ -13,7 +13,8 @@ const COOKIELESS_NOTE =
 // Options of posthog-js.
 const COOKIELESS = "cookieless_mode: 'always'";
 /** Not the default, because posthog-js then also counts a jump to an anchor as a view. */
-const HASH_ROUTES = 'capture_pageview: { path: true, hash: true }';
+const HASH_ROUTES =
+  'capture_pageview: { path: true, hash: true }, disable_capture_url_hashes: false';
 
 /** The arguments of `posthog.init`. @param {string} token @param {string} host @param {string[]} options */
 function initArguments(token, host, options) {
