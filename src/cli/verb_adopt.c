@@ -6,7 +6,7 @@
 
 #include "base/log.h"
 #include "cli/verbs.h"
-#include "client/import_parquet.h"
+#include "client/import/parquet.h"
 #include "config/config.h"
 #include "files/adopt/canner.h"
 #include "files/package/delivery.h"

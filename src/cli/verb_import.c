@@ -1,8 +1,8 @@
-/* tallyman import: reads exports with client/import_files.h and prints the totals. */
+/* tallyman import: reads exports with client/import/files.h and prints the totals. */
 #include "cli/api.h"
 #include "cli/command.h"
 #include "cli/verbs.h"
-#include "client/import_files.h"
+#include "client/import/files.h"
 #include "net/net.h"
 #include "term/args.h"
 #include "term/output.h"

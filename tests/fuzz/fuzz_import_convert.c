@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
-#include "client/import_table.h"
+#include "client/import/table.h"
 #include "json/tolerant.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

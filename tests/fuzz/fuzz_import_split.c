@@ -1,7 +1,7 @@
 /* Any bytes as the text of an export: every record is one line, and the records do not depend on
  * where the chunks end. */
 #include "base/ensure.h"
-#include "client/import_split.h"
+#include "client/import/split.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

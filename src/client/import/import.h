@@ -1,7 +1,7 @@
 /* Sends lines to a project's import endpoint, a few batches at a time, in constant memory.
  * Invalid lines and failures are reported on standard error. Call it from one thread. */
-#ifndef CLIENT_IMPORT_H
-#define CLIENT_IMPORT_H
+#ifndef CLIENT_IMPORT_IMPORT_H
+#define CLIENT_IMPORT_IMPORT_H
 
 #include <inttypes.h>
 

@@ -1,5 +1,5 @@
 /* The parts of a line that several formats share. */
-#include "client/import_convert.h"
+#include "client/import/convert.h"
 
 #include "base/text.h"
 #include "base/timefmt.h"

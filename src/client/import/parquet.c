@@ -1,5 +1,5 @@
 /* One SELECT for each file, on an engine that runs in this process and has no tables. */
-#include "client/import_parquet.h"
+#include "client/import/parquet.h"
 
 #include <stdio.h>
 #include <stdlib.h>

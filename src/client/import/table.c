@@ -1,11 +1,11 @@
 /* The checks that all CSV formats share. A row that could be read in two ways is invalid. */
-#include "client/import_table.h"
+#include "client/import/table.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
 #include "base/text.h"
-#include "client/import_cell.h"
+#include "client/import/cell.h"
 
 #define TITLE_LINES_MAX    100
 #define SPREADSHEET_DIGITS 15

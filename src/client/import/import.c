@@ -1,6 +1,6 @@
 /* Each batch is first sent by a thread of its own, so that reading, parsing and committing overlap.
  * The caller's thread collects the responses in order and does all retrying and reporting. */
-#include "client/import.h"
+#include "client/import/import.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

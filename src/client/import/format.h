@@ -3,7 +3,7 @@
 #ifndef CLIENT_IMPORT_FORMAT_H
 #define CLIENT_IMPORT_FORMAT_H
 
-#include "client/import_convert.h"
+#include "client/import/convert.h"
 
 #define IMPORT_FORMAT_START_BYTES (64u << 10)
 
@@ -12,7 +12,7 @@ enum import_format {
     IMPORT_VALUES,   /* indented objects, or arrays of objects */
     IMPORT_PAGES,    /* API responses, with the records in "results" */
     IMPORT_MANIFEST, /* a list of an export's files; it has no records */
-    IMPORT_CSV,      /* or any other text; client/import_table.h decides */
+    IMPORT_CSV,      /* or any other text; client/import/table.h decides */
 };
 
 /* `start` is the whole text or at least IMPORT_FORMAT_START_BYTES of it. Returns NULL, or

@@ -1,5 +1,5 @@
 /* What could be an ID or a code stays text: 007, +49, 12e4, and integers of over 15 digits. */
-#include "client/import_cell.h"
+#include "client/import/cell.h"
 
 #include "base/text.h"
 #include "json/tolerant.h"

@@ -1,12 +1,12 @@
 /* Duplicates are counted as events, because finding them takes the server's receipts. */
-#include "client/import_preview.h"
+#include "client/import/preview.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 
 #include "base/text.h"
 #include "base/timefmt.h"
-#include "client/import_convert.h"
+#include "client/import/convert.h"
 #include "events/ingest/internal.h"
 #include "term/output.h"
 #include "json/tolerant.h"

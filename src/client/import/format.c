@@ -1,5 +1,5 @@
 /* Detection looks at the first record's field names. A file that may hold records is accepted. */
-#include "client/import_format.h"
+#include "client/import/format.h"
 
 #include "base/text.h"
 #include "json/read.h"

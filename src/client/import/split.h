@@ -4,7 +4,7 @@
 #define CLIENT_IMPORT_SPLIT_H
 
 #include "base/buf.h"
-#include "client/import_format.h"
+#include "client/import/format.h"
 
 #define IMPORT_RECORD_MIB_MAX 16u
 

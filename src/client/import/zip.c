@@ -1,6 +1,6 @@
 /* Each member is read twice. Its checksum is verified only at its end, and damaged events could
  * not be taken back by then. */
-#include "client/import_zip.h"
+#include "client/import/zip.h"
 
 #include <errno.h>
 #include <stdio.h>

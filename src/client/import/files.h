@@ -1,11 +1,11 @@
-/* Reads files and folders of exports and passes their records to client/import.h. A file that
+/* Reads files and folders of exports and passes their records to import.h. A file that
  * cannot be read is reported on standard error and counted, and the others are still read. */
 #ifndef CLIENT_IMPORT_FILES_H
 #define CLIENT_IMPORT_FILES_H
 
-#include "client/import.h"
-#include "client/import_parquet.h"
-#include "client/import_preview.h"
+#include "client/import/import.h"
+#include "client/import/parquet.h"
+#include "client/import/preview.h"
 
 /* Set the first four fields and parquet.library, and zero the others. */
 struct import_files {

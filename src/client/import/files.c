@@ -1,5 +1,5 @@
 /* Each file's text goes through detection, splitting and conversion. */
-#include "client/import_files.h"
+#include "client/import/files.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -8,9 +8,9 @@
 #include <sys/stat.h>
 
 #include "base/text.h"
-#include "client/import_split.h"
-#include "client/import_table.h"
-#include "client/import_zip.h"
+#include "client/import/split.h"
+#include "client/import/table.h"
+#include "client/import/zip.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/text_file.h"

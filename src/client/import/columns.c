@@ -6,8 +6,8 @@
 
 #include "base/text.h"
 #include "base/timefmt.h"
-#include "client/import_cell.h"
-#include "client/import_table.h"
+#include "client/import/cell.h"
+#include "client/import/table.h"
 #include "events/ingest/identity.h"
 
 #define SEPARATOR '\x1f' /* between the keys of a path */

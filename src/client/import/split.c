@@ -1,5 +1,5 @@
 /* Lines are split with memchr; other formats go through a scanner that counts brackets. */
-#include "client/import_split.h"
+#include "client/import/split.h"
 
 #include <ctype.h>
 

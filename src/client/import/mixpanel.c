@@ -1,5 +1,5 @@
 /* Mixpanel's raw event export: `event`, and everything else in `properties`. */
-#include "client/import_convert.h"
+#include "client/import/convert.h"
 #include "events/ingest/posthog_fields.h"
 
 /* X(symbol, Mixpanel's property, the property that gets a copy) */

@@ -1,11 +1,11 @@
 /* libcsv gets one line at a time, which gives rows their line numbers and lets reading continue
  * after an error. It is strict, because otherwise an unclosed quote would swallow other rows. */
-#include "client/import_csv.h"
+#include "client/import/csv.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "client/import_split.h"
+#include "client/import/split.h"
 #include "json/write.h"
 
 #define ROW_BYTES_MAX (IMPORT_RECORD_MIB_MAX << 20)

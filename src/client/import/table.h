@@ -2,8 +2,8 @@
 #ifndef CLIENT_IMPORT_TABLE_H
 #define CLIENT_IMPORT_TABLE_H
 
-#include "client/import_convert.h"
-#include "client/import_csv.h"
+#include "client/import/convert.h"
+#include "client/import/csv.h"
 
 struct import_column {
     struct slice name; /* as in the header, but with a NUL after it */

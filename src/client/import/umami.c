@@ -1,6 +1,6 @@
 /* Umami's website_event.csv. What Umami calls a session is a visitor, and its visit a session. */
 #include "base/text.h"
-#include "client/import_table.h"
+#include "client/import/table.h"
 
 /* X(symbol, Umami's column, the property that it becomes). Other columns keep their names. */
 #define COLUMNS(X)                                      \

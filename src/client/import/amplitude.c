@@ -1,6 +1,6 @@
 /* Amplitude's event export. Fields that have no place in an event become its context. */
 #include "base/text.h"
-#include "client/import_convert.h"
+#include "client/import/convert.h"
 #include "events/ingest/posthog_fields.h"
 
 /* X(symbol, Amplitude's field, the property that it becomes) */
