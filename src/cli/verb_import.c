@@ -1,94 +1,171 @@
-/* tallyman import: reads exports with client/import/files.h and prints the totals. */
+/* tallyman import: reads exports with client/import/ and prints the totals. */
+#include <stdio.h>
+
 #include "cli/api.h"
 #include "cli/command.h"
 #include "cli/verbs.h"
-#include "client/import/files.h"
+#include "client/import/paths.h"
 #include "net/net.h"
 #include "term/args.h"
 #include "term/output.h"
 
-#define VERB "import"
+#define VERB IMPORT_VERB
 
 struct run {
     struct client_target target;
-    const char *project, *source;
+    const char *source;
     bool json, dry_run;
+    struct import_options options;
     struct import_totals totals;
+    struct import_warnings warnings;
+    struct import_parquet parquet;
     struct import_files files;
 };
 
-static int import_files(struct run *run, const struct args *args)
+/* Returns false if memory ran out. */
+static bool print_totals(struct run *run, bool complete)
 {
     const struct import_totals *t = &run->totals;
+    char more[64] = "";
+
+    if (run->options.before != NULL) {
+        (void)snprintf(more, sizeof more,
+                       run->json ? ",\"after_cutoff\":%" PRIu64
+                                 : ", %" PRIu64 " left out by --before",
+                       run->files.after_cutoff);
+    }
+    if (run->dry_run) {
+        return import_preview_print(run->files.preview, run->json, t->invalid, complete, more);
+    }
+    if (run->json) {
+        output_printf("{\"imported\":%" PRIu64 ",\"duplicates\":%" PRIu64 ",\"invalid\":%" PRIu64
+                      ",\"complete\":%s%s}\n",
+                      t->imported, t->duplicates, t->invalid, complete ? "true" : "false", more);
+    } else {
+        output_printf(IMPORT_TOTALS "%s\n", t->imported, t->duplicates, t->invalid, more);
+    }
+    return true;
+}
+
+static int import_files(struct run *run, const struct args *args)
+{
     struct import_files *files = &run->files;
 
     for (unsigned i = 0; i < args->operand_count && !files->stopped; i++) {
-        import_files_read(files, args->operand[i]);
+        import_paths_read(files, args->operand[i]);
     }
-    import_parquet_close(&files->parquet);
     if (files->manifests > 0 && files->manifests == files->files) {
         output_error(VERB, "only manifests were given; import the files that they list");
         files->unreadable++;
     }
     bool finished = !files->stopped && (run->dry_run || import_finish(files->import));
     bool complete = finished && files->unreadable == 0;
-    if (run->dry_run) {
-        complete &= import_preview_print(files->preview, run->json, t->invalid, complete);
-        buf_free(&files->preview->example);
-    } else if (run->json) {
-        output_printf("{\"imported\":%" PRIu64 ",\"duplicates\":%" PRIu64 ",\"invalid\":%" PRIu64
-                      ",\"complete\":%s}\n",
-                      t->imported, t->duplicates, t->invalid, complete ? "true" : "false");
-    } else {
-        output_printf(IMPORT_TOTALS "\n", t->imported, t->duplicates, t->invalid);
+    import_warnings_end(&run->warnings);
+    if (files->lacks_column) {
+        return EXIT_USAGE;
     }
-    if (!complete) {
+    import_messages_end(&run->totals.messages);
+    if (!print_totals(run, complete) || !complete) {
         output_error(VERB, "the import %s incomplete%s", run->dry_run ? "would be" : "is",
                      finished || run->dry_run ? "" : "; running it again creates no duplicates");
         return EXIT_FAILED;
     }
-    return t->invalid + files->left_out > 0 ? EXIT_LEFT_OUT : EXIT_DONE;
+    return run->totals.invalid + files->left_out > 0 ? EXIT_LEFT_OUT : EXIT_DONE;
 }
 
+static int fail(const struct err *e)
+{
+    output_error(VERB, "%s", e->text);
+    return e->code == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
+}
+
+/* A dry run goes ahead without a server. */
 static int connect_and_import(struct run *run, const struct args *args)
 {
-    struct buf path = {0}, query = {0};
+    struct client_target without_retries = run->target;
+    struct import_project *project = &run->warnings.project;
+    struct buf project_path = {0}, path = {0}, query = {0};
+    struct client *client = NULL;
     struct err e = {0};
 
-    api_put_path(&path, "/api/v1/projects/", slice_cstr(run->project));
+    without_retries.retry_s = 0;
+    api_put_path(&project_path, "/api/v1/projects/", slice_cstr(run->options.project));
+    buf_put_slice(&path, buf_slice(&project_path));
     buf_put(&path, "/import", sizeof "/import");
+    buf_put_char(&project_path, '\0');
     if (run->source != NULL) {
         net_put_query(&query, "source", slice_cstr(run->source));
     }
     buf_put_char(&query, '\0');
     const struct client_request request = {.path = path.ptr, .query = query.ptr};
-    int r = path.failed || query.failed
+    int r = project_path.failed || path.failed || query.failed
                 ? err_set(&e, ERR_NO_MEMORY, "out of memory")
-                : import_open(&run->files.import, &run->target, &request, &run->totals, &e);
-    int code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
-    if (r == 0) {
-        code = import_files(run, args);
-    } else {
-        output_error(VERB, "%s", e.text);
+                : client_open(&client, &without_retries, &e);
+    if (r == 0 && !run->dry_run) {
+        r = import_open(&run->files.import, client, run->target.retry_s, &request, &run->totals,
+                        &e);
     }
+    if (r == 0) {
+        import_project_read(client, project_path.ptr, run->source != NULL ? run->source : "import",
+                            project);
+    }
+    if (run->dry_run && r != 0) {
+        output_error(VERB, "not checked: the project (%s)", e.text);
+    } else if (run->dry_run && project->unchecked[0] != '\0') {
+        output_error(VERB, "not checked: %s", project->unchecked);
+    }
+    int code = r == 0 || run->dry_run ? import_files(run, args) : fail(&e);
     import_close(run->files.import);
+    client_close(client);
+    buf_free(&project_path);
     buf_free(&path);
     buf_free(&query);
+    return code;
+}
+
+static int check_and_import(struct run *run, const struct args *args)
+{
+    static struct import_preview preview;
+    struct err e = {0};
+    int code = EXIT_USAGE;
+
+    run->warnings.options = &run->options;
+    run->warnings.messages = &run->totals.messages;
+    run->files = (struct import_files){.options = &run->options,
+                                       .preview = run->dry_run ? &preview : NULL,
+                                       .totals = &run->totals,
+                                       .warnings = &run->warnings,
+                                       .parquet = &run->parquet};
+    if (import_options_prepare(&run->options, &e) != 0) {
+        code = fail(&e);
+    } else if (run->options.id == NULL ||
+               import_paths_have_id(&run->files, args->operand, args->operand_count)) {
+        code = connect_and_import(run, args);
+    }
+    import_parquet_close(&run->parquet);
+    buf_free(&run->options.zone.periods);
+    buf_free(&preview.example);
     return code;
 }
 
 int verb_import(int argc, char **argv)
 {
     struct run run = {
-        .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S},
-        .files = {.verb = VERB, .totals = &run.totals}};
+        .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
-        OPTION_TEXT("project", &run.project, "ID", "the project, instead of the argument PROJECT"),
+        OPTION_TEXT("project", &run.options.project, "ID",
+                    "the project, instead of the argument PROJECT"),
         OPTION_TEXT("source", &run.source, "NAME",
                     "source of events from other services (default import)"),
-        OPTION_TEXT("engine-library", &run.files.parquet.library, "FILE",
+        OPTION_TEXT("before", &run.options.before, "TIME",
+                    "leave out events from this date or time on"),
+        OPTION_TEXT("timezone", &run.options.timezone, "ZONE",
+                    "zone of local times, such as Europe/Berlin (default UTC)"),
+        OPTION_TEXT("id", &run.options.id, "COLUMN",
+                    "column or property that identifies an event, with its name"),
+        OPTION_TEXT("engine-library", &run.parquet.library, "FILE",
                     "path of libchdb.so, for Parquet (default: found as by serve)"),
-        OPTION_SWITCH("dry-run", &run.dry_run, "show what the files hold, and store nothing"),
+        OPTION_SWITCH("dry-run", &run.dry_run, "show the contents and warnings, and store nothing"),
         CLIENT_OPTIONS(run.target),
         OPTION_SWITCH("json", &run.json, "print the totals as JSON"),
     };
@@ -109,14 +186,8 @@ int verb_import(int argc, char **argv)
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;
     }
-    if (!command_take_project_before_files(VERB, &args, &run.project)) {
+    if (!command_take_project_before_files(VERB, &args, &run.options.project)) {
         return EXIT_USAGE;
     }
-    if (run.dry_run) {
-        static struct import_preview preview;
-
-        run.files.preview = &preview;
-        return output_close(VERB, import_files(&run, &args));
-    }
-    return output_close(VERB, connect_and_import(&run, &args));
+    return output_close(VERB, check_and_import(&run, &args));
 }

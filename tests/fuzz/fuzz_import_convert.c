@@ -1,8 +1,9 @@
-/* Any bytes as CSV, or as a record of Mixpanel or Amplitude: each converted line is JSON, and CSV
- * gives the same lines wherever its chunks end. */
+/* Any bytes as CSV, or as a record of Mixpanel or Amplitude: each converted line is JSON, also
+ * after --id, and CSV gives the same lines wherever its chunks end. */
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "client/import/event.h"
 #include "client/import/table.h"
 #include "json/tolerant.h"
 
@@ -14,18 +15,35 @@ struct reader {
     struct buf lines;
 };
 
-static void check_and_free(struct import_line *line, const char *invalid)
+static void check_json(struct slice text)
 {
     struct slice json;
+    int r = json_event_check(text, &json, NULL);
 
-    if (invalid == NULL && line->text.len > 0) {
-        int r = json_event_check(buf_slice(&line->text), &json, NULL);
+    ensure(r == 0 || r == ERR_JSON_DEPTH);
+    ensure(memchr(text.ptr, '\n', text.len) == NULL);
+}
 
-        ensure(r == 0 || r == ERR_JSON_DEPTH);
-        ensure(memchr(line->text.ptr, '\n', line->text.len) == NULL);
+static void check_options(struct slice record, struct import_line *line)
+{
+    const struct import_options options = {.project = "p", .id = "distinct_id"};
+    struct import_event event;
+
+    if (import_event_read(&options, record, line, &event) == NULL &&
+        import_event_rewrite(&options, line, &event) == NULL && line->rewritten.len > 0) {
+        check_json(event.text);
     }
-    buf_free(&line->text);
-    buf_free(&line->scratch);
+}
+
+static void check_and_free(struct slice record, struct import_line *line, const char *invalid)
+{
+    if (invalid == NULL && line->text.len > 0) {
+        check_json(buf_slice(&line->text));
+    }
+    if (invalid == NULL && line->text.len + record.len > 0) {
+        check_options(record, line);
+    }
+    import_line_free(line);
 }
 
 static bool add_row(void *ctx, const struct import_row *row)
@@ -37,7 +55,7 @@ static bool add_row(void *ctx, const struct import_row *row)
     r->csv.has_header = r->table.format != NULL;
     buf_put_u64(&r->lines, row->line);
     buf_put_slice(&r->lines, invalid != NULL ? slice_cstr(invalid) : buf_slice(&line.text));
-    check_and_free(&line, invalid);
+    check_and_free(SLICE(""), &line, invalid);
     return r->table.problem == NULL;
 }
 
@@ -46,6 +64,7 @@ static struct buf read_csv(struct slice text, size_t step)
     struct reader *r = calloc(1, sizeof *r);
 
     ensure(r != NULL);
+    r->table.id_name = "distinct_id";
     r->csv.emit = add_row;
     r->csv.ctx = r;
     for (size_t at = 0; at < text.len; at += step) {
@@ -66,8 +85,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     if (json_event_check(text, &record, NULL) == 0 && json_type_of(record) == JSON_OBJECT &&
         memchr(record.ptr, '\n', record.len) == NULL) {
-        check_and_free(&line, import_mixpanel(record, &line));
-        check_and_free(&line, import_amplitude(record, &line));
+        check_and_free(record, &line, import_mixpanel(record, &line));
+        check_and_free(record, &line, import_amplitude(record, &line));
+    }
+    if (memchr(text.ptr, '\n', text.len) == NULL) {
+        check_and_free(text, &line, NULL);
     }
     struct buf at_once = read_csv(text, size), bytewise = read_csv(text, 1);
     ensure(slice_eq(buf_slice(&at_once), buf_slice(&bytewise)));

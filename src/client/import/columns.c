@@ -36,6 +36,12 @@ struct writer {
     const char *invalid;
 };
 
+/* PostHog puts an apostrophe before text that a spreadsheet would run as a formula. */
+static bool is_guarded(struct slice cell)
+{
+    return cell.ptr[0] == '\'' && import_cell_span(slice_from(cell, 1), "+-=@") > 0;
+}
+
 static void put_cell(struct writer *w, const struct import_column *c)
 {
     struct slice cell = w->row->cell[c->index];
@@ -73,6 +79,10 @@ static void put_cell(struct writer *w, const struct import_column *c)
         buf_put_char(identity, '\0');
         buf_put_slice(identity, import_cell_shortest(value));
         buf_put_char(identity, '\0');
+    }
+    if (t->is_posthog && is_guarded(cell)) { /* the UUID is that of the cell as written */
+        b->len = start;
+        json_put_string(b, slice_from(cell, 1));
     }
 }
 
@@ -152,6 +162,7 @@ static const char *convert(struct import_table *t, const struct import_row *row,
     buf_put_char(&out->text, '{');
     put_level(&w, t->filled, count, 0, true);
     if (!w.has_uuid) {
+        out->lacks_id = true;
         import_put_uuid(out, "csv");
     }
     buf_put_char(&out->text, '}');
@@ -205,13 +216,17 @@ static void put_keys(struct buf *path, struct import_column *c, struct slice nam
     }
 }
 
-static void put_path(struct buf *path, struct import_column *c, struct slice name, bool posthog)
+static void put_path(struct import_table *t, struct import_column *c, struct slice name)
 {
+    struct buf *path = &t->paths;
     struct slice rest = name, first = text_take_until(&rest, '.');
 
-    for (size_t i = 0; i < (posthog ? IMPORT_COUNT(fields) : GENERAL); i++) {
+    for (size_t i = 0; i < (t->is_posthog ? IMPORT_COUNT(fields) : GENERAL); i++) {
         bool nests = fields[i].role == VALUE || fields[i].role == OBJECT;
 
+        if (fields[i].role == UUID && c->index == t->id_index) {
+            continue; /* with --id uuid it may hold any text, and is kept as a property */
+        }
         if (import_table_is(nests ? first : name, fields[i].name)) {
             buf_put_cstr(path, fields[i].name);
             c->role = (int)fields[i].role;
@@ -236,10 +251,8 @@ static struct slice field_name(const struct import_column *c, bool starred)
     return slice_starts(c->name, SLICE("*.")) ? slice_from(c->name, 2) : SLICE("");
 }
 
-static void place_columns(struct import_table *t, bool starred, bool posthog)
+static void place_columns(struct import_table *t, bool starred)
 {
-    bool has_uuid = false;
-
     /* The paths must not move. */
     if (!buf_reserve(&t->paths, t->names.len + t->count * sizeof "properties")) {
         t->problem = "skipped: out of memory";
@@ -248,10 +261,9 @@ static void place_columns(struct import_table *t, bool starred, bool posthog)
     for (struct import_column *c = t->column; c < t->column + t->count; c++) {
         size_t start = t->paths.len;
 
-        put_path(&t->paths, c, field_name(c, starred), posthog);
+        put_path(t, c, field_name(c, starred));
         c->path = slice_of(t->paths.ptr + start, t->paths.len - start);
         t->time_index = c->role == TIME ? c->index : t->time_index;
-        has_uuid |= c->role == UUID || c->role == ID;
     }
     qsort(t->column, t->count, sizeof *t->column, compare_paths);
     for (const struct import_column *c = t->column + 1; c < t->column + t->count; c++) {
@@ -260,9 +272,6 @@ static void place_columns(struct import_table *t, bool starred, bool posthog)
                            "CSV with two columns for %.60s; rename or remove one", c->name.ptr);
             t->problem = t->message;
         }
-    }
-    if (posthog && !has_uuid) {
-        t->warning = "without the column uuid, the same events in another format are stored twice";
     }
 }
 
@@ -287,5 +296,6 @@ void import_columns_start(struct import_table *t)
     }
     t->format = posthog ? "PostHog CSV" : "CSV";
     t->convert = convert;
-    place_columns(t, starred, posthog);
+    t->is_posthog = posthog;
+    place_columns(t, starred);
 }

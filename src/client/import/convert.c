@@ -15,6 +15,7 @@ struct spelling {
 
 // clang-format off
 static const struct spelling browsers[] = {
+    {"chrome mobile ios", "Chrome iOS"},
     {"chrome ios", "Chrome iOS"}, {"crios", "Chrome iOS"}, {"chrome", "Chrome"},
     {"firefox ios", "Firefox iOS"}, {"fxios", "Firefox iOS"}, {"firefox", "Firefox"},
     {"safari", "Safari"}, {"ios", "Mobile Safari"}, {"edge", "Microsoft Edge"}, {"opera", "Opera"},
@@ -48,6 +49,11 @@ struct slice import_system_of(struct slice family)
     return respell(systems, family);
 }
 
+struct slice import_device_type_of(struct slice model)
+{
+    return respell(devices, model);
+}
+
 void import_put_device(struct buf *out, struct slice browser, struct slice os, struct slice device)
 {
     import_put_text(out, "$browser", import_either(respell(browsers, browser), browser));
@@ -56,13 +62,50 @@ void import_put_device(struct buf *out, struct slice browser, struct slice os, s
                     import_either(respell(devices, device), respell(devices, os)));
 }
 
-bool import_time(struct slice text, int64_t *us)
+void import_line_clear(struct import_line *line)
+{
+    buf_clear(&line->text);
+    buf_clear(&line->scratch);
+    buf_clear(&line->id);
+    buf_clear(&line->rewritten);
+    line->clock = IMPORT_CLOCK_FIXED;
+    line->processed_us = 0;
+    line->lacks_id = false;
+    line->deleted = false;
+}
+
+void import_line_free(struct import_line *line)
+{
+    buf_free(&line->text);
+    buf_free(&line->scratch);
+    buf_free(&line->id);
+    buf_free(&line->rewritten);
+}
+
+bool import_is_flattened(struct slice record, struct slice name)
+{
+    static const char *const objects[] = {"properties",       "context",
+                                          "traits",           "person_properties",
+                                          "event_properties", "user_properties"};
+    struct slice parent = text_take_until(&name, '.'), key = text_take_until(&name, '.'), value;
+
+    for (size_t i = 0; key.len > 0 && i < IMPORT_COUNT(objects); i++) {
+        if (slice_eq(parent, slice_cstr(objects[i]))) {
+            /* The value may be an object or its JSON text. */
+            return !json_member(record, parent, &value) ||
+                   memmem(value.ptr, value.len, key.ptr, key.len) == NULL;
+        }
+    }
+    return false;
+}
+
+bool import_time(struct slice text, int64_t *us, bool *local)
 {
     uint64_t n;
 
     text = slice_trim(text);
     /* As Unix times, 202401311200 would be in 1976, and 2024013112 in 2034. */
-    return text.len > 3 && memchr(text.ptr, '/', 3) == NULL && times_parse(text, us) &&
+    return text.len > 3 && memchr(text.ptr, '/', 3) == NULL && times_parse_local(text, us, local) &&
            !(slice_starts(text, SLICE("20")) && text_number(text, 19, &n) &&
              (text.len == 12 || *us / 1000 > (int64_t)os_clock_real_ms()));
 }
@@ -107,6 +150,16 @@ void import_put_comma(struct buf *out)
     if (out->len > 0 && out->ptr[out->len - 1] != '{' && out->ptr[out->len - 1] != '[') {
         buf_put_char(out, ',');
     }
+}
+
+void import_put_field(struct buf *out, const char *prefix, struct slice name, struct slice value)
+{
+    import_put_comma(out);
+    buf_put_char(out, '"');
+    buf_put_cstr(out, prefix);
+    buf_put_slice(out, name);
+    buf_put_cstr(out, "\":");
+    buf_put_slice(out, value);
 }
 
 void import_put_fields(struct buf *out, struct slice object)

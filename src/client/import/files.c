@@ -1,7 +1,6 @@
 /* Each file's text goes through detection, splitting and conversion. */
 #include "client/import/files.h"
 
-#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -35,49 +34,103 @@ struct file {
     uint64_t line, left_out;
     struct progress progress;
     const char *problem; /* why the file is skipped */
+    char error_response[400];
+    bool has_events, has_id_column;
 };
 
-static void report(struct import_files *run, const struct err *e)
+void import_files_report(struct import_files *run, const struct err *e)
 {
-    output_error(run->verb, "%s", e->text);
+    if (!run->checking) {
+        output_error(IMPORT_VERB, "%s", e->text);
+    }
     run->unreadable++;
 }
 
-/* ---- one file ---- */
-
 static bool wants_more(const struct file *f)
 {
-    return f->problem == NULL && f->split.format != IMPORT_MANIFEST && !f->run->stopped;
+    return f->problem == NULL && f->split.format != IMPORT_MANIFEST && !f->run->stopped &&
+           !(f->run->checking && f->has_id_column);
 }
 
-/* Sends or previews `text`, unless `invalid` gives a reason to skip it. */
-static bool submit(struct file *f, const struct buf *text, const char *invalid)
+static bool check_memory(struct file *f)
+{
+    const struct import_line *l = &f->converted;
+
+    if (!f->run->stopped && (f->split.record.no_memory || l->text.no_memory ||
+                             l->scratch.no_memory || l->id.no_memory || l->rewritten.no_memory)) {
+        output_error(IMPORT_VERB, "out of memory");
+        f->run->stopped = true;
+    }
+    return !f->run->stopped;
+}
+
+/* Applies the options, and sends or previews the line. Returns NULL, or why it is invalid. */
+static const char *add_line(struct file *f, struct slice record, struct err *e)
+{
+    struct import_files *run = f->run;
+    struct import_event event;
+    const char *invalid = import_event_read(run->options, record, &f->converted, &event);
+
+    f->has_events |= event.found;
+    f->has_id_column |= event.id.len > 0;
+    if (invalid != NULL || run->checking) {
+        return invalid;
+    }
+    if (event.found && run->options->before != NULL && event.time_us >= run->options->before_us) {
+        run->after_cutoff++;
+        return NULL;
+    }
+    invalid = import_event_rewrite(run->options, &f->converted, &event);
+    if (invalid != NULL || !check_memory(f)) {
+        return invalid;
+    }
+    if (event.found) {
+        import_warnings_add(run->warnings, f->name, f->line, &event);
+    }
+    if (run->preview == NULL) {
+        run->stopped = !import_add(run->import, f->name, f->line, event.text);
+        return NULL;
+    }
+    const char *format = f->service != NULL ? f->service : "JSON";
+    return import_preview_add(run->preview, format, event.text, e) != 0 ? e->text : NULL;
+}
+
+/* Adds f->converted, or else the JSON `record`, unless `invalid` gives a reason to skip it. */
+static bool submit(struct file *f, const struct buf *record, const char *invalid)
 {
     struct import_files *run = f->run;
     struct err e;
 
-    if (text->no_memory || f->converted.scratch.no_memory) {
-        output_error(run->verb, "out of memory");
-        run->stopped = true;
-    } else if (text->failed) {
+    if (!check_memory(f)) {
+        return false;
+    }
+    if (record->failed || f->converted.text.failed) {
         (void)err_set(&e, ERR_BODY_TOO_LARGE, "the line is longer than %u MiB",
                       IMPORT_RECORD_MIB_MAX);
         invalid = e.text;
-    } else if (invalid == NULL && text->len > 0) {
-        if (run->preview == NULL) {
-            run->stopped = !import_add(run->import, f->name, f->line, buf_slice(text));
-        } else if (import_preview_add(run->preview, f->service != NULL ? f->service : "JSON",
-                                      buf_slice(text), &e) != 0) {
-            invalid = e.text;
-        }
+    } else if (f->converted.deleted) {
+        f->left_out++;
+    } else if (invalid == NULL && record->len + f->converted.text.len > 0) {
+        invalid = add_line(f, buf_slice(record), &e);
     }
-    if (invalid != NULL) {
-        output_error(run->verb, "%s:%" PRIu64 ": %s", f->name, f->line, invalid);
+    if (invalid != NULL && !run->checking) {
+        import_messages_invalid(&run->totals->messages, f->name, f->line, invalid);
         run->totals->invalid++;
     }
-    buf_clear(&f->converted.text);
-    buf_clear(&f->converted.scratch);
+    import_line_clear(&f->converted);
     return wants_more(f);
+}
+
+static void check_id_column(struct file *f)
+{
+    struct import_files *run = f->run;
+
+    if (run->options->id != NULL && f->has_events && !f->has_id_column && !run->stopped) {
+        output_error(IMPORT_VERB, "--id: %s has no %s \"%s\"", f->name,
+                     f->csv != NULL ? "column" : "field or property", run->options->id);
+        run->lacks_column = true;
+        run->stopped = true;
+    }
 }
 
 /* A record that is not a JSON object goes to the server's parser, which says what is wrong. */
@@ -92,7 +145,7 @@ static bool add_record(void *ctx, uint64_t line, const struct buf *record)
         json_type_of(object) == JSON_OBJECT) {
         f->service = f->service != NULL ? f->service : import_format_service(object, &f->convert);
         if (f->convert != NULL) {
-            return submit(f, &f->converted.text, f->convert(object, &f->converted));
+            return submit(f, record, f->convert(object, &f->converted));
         }
     }
     return submit(f, record, NULL);
@@ -112,11 +165,16 @@ static bool add_row(void *ctx, const struct import_row *row)
     f->csv->has_header = t->format != NULL;
     f->service = t->format;
     f->problem = t->problem;
-    if (t->warning != NULL) {
-        output_error(f->run->verb, "warning: %s:%" PRIu64 ": %s", f->name, f->line, t->warning);
+    if (t->convert != NULL && !f->has_events) { /* this row is the header */
+        f->has_events = true;
+        f->has_id_column = t->id_index != SIZE_MAX;
+        check_id_column(f);
+    }
+    if (t->warning != NULL && !f->run->checking) {
+        import_messages_warn(&f->run->totals->messages, f->name, f->line, t->warning);
         t->warning = NULL;
     }
-    return submit(f, &f->converted.text, invalid);
+    return submit(f, &(struct buf){0}, invalid);
 }
 
 static void start_csv(struct file *f, struct slice start)
@@ -127,6 +185,7 @@ static void start_csv(struct file *f, struct slice start)
         f->problem = "skipped: out of memory";
         return;
     }
+    f->table->id_name = f->run->options->id;
     f->csv->emit = add_row;
     f->csv->ctx = f;
     import_csv_add(f->csv, start);
@@ -154,7 +213,12 @@ static void detect(struct file *f)
     }
     f->problem = f->start.failed ? "skipped: out of memory"
                                  : import_format_detect(f->name, start, &f->split.format);
-    if (f->split.format == IMPORT_CSV) {
+    struct slice error = text_shorten(import_format_error(start), 300);
+    if (error.len > 0) {
+        (void)snprintf(f->error_response, sizeof f->error_response,
+                       "an error response instead of an export: %.*s", (int)error.len, error.ptr);
+        f->problem = f->error_response;
+    } else if (f->split.format == IMPORT_CSV) {
         start_csv(f, start);
     } else if (wants_more(f)) {
         import_split_add(&f->split, start);
@@ -178,10 +242,10 @@ static bool add_text(void *ctx, struct slice text)
             detect(f);
         }
     }
-    if (!f->progress.enabled && run->preview == NULL &&
+    if (!f->progress.enabled && run->import != NULL &&
         os_clock_mono_ns() - run->logged_ns >= LOG_EVERY_NS) {
         run->logged_ns = os_clock_mono_ns();
-        output_error(run->verb, "at line %" PRIu64 " of %s: " IMPORT_TOTALS, f->line, f->name,
+        output_error(IMPORT_VERB, "at line %" PRIu64 " of %s: " IMPORT_TOTALS, f->line, f->name,
                      run->totals->imported, run->totals->duplicates, run->totals->invalid);
     }
     return wants_more(f);
@@ -192,13 +256,13 @@ static int read_text(struct file *f, struct text_file *text, uint64_t size, stru
     struct slice chunk;
     int r;
 
-    progress_start_silent(&f->progress, f->run->verb, size, 0);
+    progress_start_silent(&f->progress, IMPORT_VERB, size, 0);
     while ((r = text_file_next(text, &chunk, e)) > 0 && add_text(f, chunk)) {
         progress_update(&f->progress, text_file_offset(text));
     }
     progress_end();
-    if (r == 0 && f->start.len == 0) {
-        output_error(f->run->verb, "warning: %s is empty", f->name);
+    if (r == 0 && f->start.len == 0 && !f->run->checking) {
+        output_error(IMPORT_VERB, "warning: %s is empty", f->name);
     }
     return r < 0 ? r : 0;
 }
@@ -209,6 +273,20 @@ static void start_file(struct file *f, struct import_files *run, const char *nam
                        .name = name,
                        .split = {.emit = add_record, .ctx = f},
                        .converted.text.limit = IMPORT_RECORD_MIB_MAX << 20};
+}
+
+static void report_skipped(struct file *f)
+{
+    if (f->problem != NULL) {
+        output_error(IMPORT_VERB, "%s is %s", f->name, f->problem);
+        f->run->unreadable++;
+    } else if (f->csv != NULL && f->table->convert == NULL) {
+        output_error(IMPORT_VERB, "%s is %s, which cannot be imported; rows left out: %" PRIu64,
+                     f->name, f->service, f->left_out);
+    } else if (f->left_out > 0) {
+        output_error(IMPORT_VERB, "%s has rows that %s marks as deleted; rows left out: %" PRIu64,
+                     f->name, f->service, f->left_out);
+    }
 }
 
 /* `r` and `e` are the result of reading it. */
@@ -227,15 +305,13 @@ static void end_file(struct file *f, int r, struct err *e)
         r = err_set(e, ERR_INVALID_JSON, "%.200s is truncated: the JSON ends inside a value",
                     f->name);
     }
+    check_id_column(f);
     if (r != 0) {
-        report(run, e);
-    } else if (f->problem != NULL) {
-        output_error(run->verb, "%s is %s", f->name, f->problem);
-        run->unreadable++;
-    } else if (f->csv != NULL && f->table->convert == NULL) {
-        output_error(run->verb, "%s is %s, which cannot be imported; rows left out: %" PRIu64,
-                     f->name, f->service, f->left_out);
+        import_files_report(run, e);
+    } else if (!run->checking) {
+        report_skipped(f);
     }
+    import_warnings_end_file(run->warnings);
     run->files++;
     run->manifests += f->split.format == IMPORT_MANIFEST;
     run->left_out += f->left_out;
@@ -246,8 +322,7 @@ static void end_file(struct file *f, int r, struct err *e)
     free(f->csv);
     free(f->table);
     import_split_free(&f->split);
-    buf_free(&f->converted.text);
-    buf_free(&f->converted.scratch);
+    import_line_free(&f->converted);
     buf_free(&f->start);
 }
 
@@ -262,14 +337,14 @@ static bool read_member(void *ctx, const struct import_member *m)
         end_file(&f, read_text(&f, m->text, m->size, &e), &e);
     }
     if (m->error.code != 0) {
-        report(run, &m->error);
-    } else if (m->text == NULL || f.split.format == IMPORT_MANIFEST) {
-        output_error(run->verb, "%s is skipped: it only describes other files", m->name);
+        import_files_report(run, &m->error);
+    } else if (!run->checking && (m->text == NULL || f.split.format == IMPORT_MANIFEST)) {
+        output_error(IMPORT_VERB, "%s is skipped: it only describes other files", m->name);
     }
     return !run->stopped;
 }
 
-static void read_file(struct import_files *run, int fd, const char *name)
+void import_files_read(struct import_files *run, int fd, const char *name)
 {
     struct text_file *text = NULL;
     struct err e = {0};
@@ -284,129 +359,14 @@ static void read_file(struct import_files *run, int fd, const char *name)
     start_file(&f, run, name);
     if (memcmp(magic, "PK\3\4", sizeof magic) == 0 || memcmp(magic, "PK\5\6", sizeof magic) == 0) {
         if (import_zip_read(fd, name, read_member, run, &e) != 0) {
-            report(run, &e);
+            import_files_report(run, &e);
         }
     } else if (memcmp(magic, "PAR1", sizeof magic) == 0) {
-        end_file(&f, import_parquet_read(&run->parquet, fd, name, add_text, &f, &e), &e);
+        end_file(&f, import_parquet_read(run->parquet, fd, name, add_text, &f, &e), &e);
     } else {
         int r = text_file_open(&text, fd, name, &e);
 
         end_file(&f, r != 0 ? r : read_text(&f, text, size, &e), &e);
         text_file_close(text);
-    }
-}
-
-static void open_and_read(struct import_files *run, const char *path)
-{
-    int fd = os_open(path, O_RDONLY, 0);
-    struct err e = {0};
-
-    if (fd < 0) {
-        (void)(strstr(path, "://") != NULL
-                   ? err_set(&e, ERR_UNSUPPORTED,
-                             "an export cannot be read from a URL; download it, "
-                             "for example with aws s3 sync, and import the folder")
-                   : err_os(&e, fd, "open", path));
-        report(run, &e);
-        return;
-    }
-    read_file(run, fd, path);
-    (void)os_close(fd);
-}
-
-/* ---- folders ---- */
-
-struct folder {
-    const struct folder *parent;
-    struct os_stat st;
-    struct buf names; /* each with its NUL */
-};
-
-static int add_name(void *ctx, const char *name)
-{
-    struct buf *names = ctx;
-
-    if (name[0] != '.') {
-        buf_put(names, name, strlen(name) + 1);
-    }
-    return names->failed ? -ENOMEM : 0;
-}
-
-static int compare_names(const void *a, const void *b)
-{
-    return slice_cmp(*(const struct slice *)a, *(const struct slice *)b);
-}
-
-/* A symbolic link may lead back to a folder that is being read. */
-static bool is_being_read(const struct folder *folder, const struct os_stat *st)
-{
-    while (folder != NULL && (folder->st.device != st->device || folder->st.inode != st->inode)) {
-        folder = folder->parent;
-    }
-    return folder != NULL;
-}
-
-/* Names are sorted, because exports name their files by date. The length of a path bounds the
- * recursion. */
-static void read_folder(struct import_files *run, const char *path, struct folder *folder)
-{
-    struct err e = {0};
-    int r = os_list(path, add_name, &folder->names);
-    struct buf index = {0};
-
-    for (struct slice rest = buf_slice(&folder->names); rest.len > 0;) {
-        struct slice name = text_take_until(&rest, '\0');
-
-        buf_put(&index, &name, sizeof name);
-    }
-    struct slice *names = (void *)index.ptr;
-    size_t count = index.len / sizeof *names;
-    if (count > 0) {
-        qsort(names, count, sizeof *names, compare_names);
-    }
-    if (r != 0 || index.failed) {
-        (void)err_os(&e, r != 0 ? r : -ENOMEM, "list", path);
-        report(run, &e);
-    }
-    for (size_t i = 0; i < count && !run->stopped; i++) {
-        struct folder child = {.parent = folder};
-        char child_path[OS_PATH_BYTES];
-
-        if (path_join(child_path, path, names[i].ptr, &e) != 0) {
-            report(run, &e);
-        } else if (os_stat(child_path, &child.st) != 0 || S_ISREG(child.st.mode)) {
-            open_and_read(run, child_path);
-        } else if (!S_ISDIR(child.st.mode)) {
-            (void)err_set(&e, ERR_UNSUPPORTED, "%.200s is not a regular file", child_path);
-            report(run, &e);
-        } else if (!is_being_read(folder, &child.st)) {
-            read_folder(run, child_path, &child);
-        }
-    }
-    buf_free(&index);
-    buf_free(&folder->names);
-}
-
-void import_files_read(struct import_files *run, const char *path)
-{
-    struct folder top = {0};
-    uint64_t before = run->files + run->unreadable;
-
-    run->logged_ns = run->logged_ns != 0 ? run->logged_ns : os_clock_mono_ns();
-    if (strcmp(path, "-") == 0) {
-        read_file(run, 0, "standard input");
-    } else if (os_stat(path, &top.st) != 0 || !S_ISDIR(top.st.mode)) {
-        open_and_read(run, path);
-    } else {
-        char trimmed[OS_PATH_BYTES];
-        size_t len = strlen(path);
-
-        (void)snprintf(trimmed, sizeof trimmed, "%.*s",
-                       (int)len - (len > 1 && path[len - 1] == '/'), path);
-        read_folder(run, trimmed, &top);
-        if (run->files + run->unreadable == before) {
-            output_error(run->verb, "the folder %s has no files", path);
-            run->unreadable++;
-        }
     }
 }

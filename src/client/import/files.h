@@ -1,4 +1,4 @@
-/* Reads files and folders of exports and passes their records to import.h. A file that
+/* Reads the files of exports and passes their records to import.h. A file that
  * cannot be read is reported on standard error and counted, and the others are still read. */
 #ifndef CLIENT_IMPORT_FILES_H
 #define CLIENT_IMPORT_FILES_H
@@ -6,21 +6,28 @@
 #include "client/import/import.h"
 #include "client/import/parquet.h"
 #include "client/import/preview.h"
+#include "client/import/warnings.h"
 
-/* Set the first four fields and parquet.library, and zero the others. */
+/* Set the pointers and zero the other fields. */
 struct import_files {
-    const char *verb;
+    const struct import_options *options;
     struct import *import;
     struct import_preview *preview; /* instead of `import`, for a dry run */
     struct import_totals *totals;
-    struct import_parquet parquet; /* the caller closes it */
+    struct import_warnings *warnings;
+    struct import_parquet *parquet;
     uint64_t files, manifests, unreadable;
-    uint64_t left_out; /* rows that belong to an export, but cannot be imported */
+    uint64_t left_out;     /* rows that belong to an export, but cannot be imported */
+    uint64_t after_cutoff; /* events that --before leaves out */
     uint64_t logged_ns;
-    bool stopped; /* the import cannot continue */
+    bool checking;     /* it only looks for the column of --id, and reports nothing else */
+    bool lacks_column; /* a file has no such column */
+    bool stopped;      /* the import cannot continue */
 };
 
-/* `path` is a file, a ZIP archive, a folder with files at any depth, or - for standard input. */
-void import_files_read(struct import_files *run, const char *path);
+/* Reads a file or a ZIP archive. */
+void import_files_read(struct import_files *run, int fd, const char *name);
+/* Reports and counts a file that cannot be read. */
+void import_files_report(struct import_files *run, const struct err *e);
 
 #endif

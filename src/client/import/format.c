@@ -3,6 +3,7 @@
 
 #include "base/text.h"
 #include "json/read.h"
+#include "json/tolerant.h"
 
 #define TAR_MAGIC_AT       257u
 #define BINARY_CHECK_BYTES 512u
@@ -179,6 +180,19 @@ const char *import_format_detect(const char *name, struct slice start, enum impo
         return check_json(text, start.len < IMPORT_FORMAT_START_BYTES, out);
     }
     return text.len > 0 ? check_other(name, text, out) : NULL;
+}
+
+struct slice import_format_error(struct slice text)
+{
+    import_convert_fn *convert = NULL;
+    struct slice object, error;
+
+    if (json_event_check(text, &object, NULL) == 0 && json_member(object, SLICE("error"), &error) &&
+        !has(object, "event") && !has(object, "results") && !has(object, "files") &&
+        import_format_service(object, &convert) == NULL) {
+        return error;
+    }
+    return SLICE("");
 }
 
 bool import_format_has_cr_lines(struct slice start)

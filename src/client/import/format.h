@@ -21,6 +21,8 @@ const char *import_format_detect(const char *name, struct slice start, enum impo
 /* Names the service that wrote a valid JSON record, or returns NULL. Sets *convert if the
  * endpoint cannot read its records. */
 const char *import_format_service(struct slice record, import_convert_fn **convert);
+/* The field `error`, as JSON, if the whole text is an API's error response; else empty. */
+struct slice import_format_error(struct slice text);
 /* True if the lines of this text end in a carriage return alone. */
 bool import_format_has_cr_lines(struct slice start);
 

@@ -37,7 +37,7 @@ struct batch {
 };
 
 struct import {
-    const struct client_target *target;
+    uint64_t retry_s;
     struct import_totals *totals;
     struct batch batch[BATCHES];
     size_t filling;
@@ -68,8 +68,7 @@ static void report_line(struct import *im, const struct batch *b, size_t index, 
 {
     const struct line *line = &b->line[b->first + index];
 
-    output_error(im->target->verb, "%s:%" PRIu64 ": %s", b->files.ptr + line->file, line->number,
-                 reason);
+    import_messages_invalid(&im->totals->messages, b->files.ptr + line->file, line->number, reason);
     im->totals->invalid++;
 }
 
@@ -110,13 +109,13 @@ static bool wait_to_retry(struct import *im, const struct batch *b, unsigned sta
     }
     if (full) {
         im->failing_since_ns = 0;
-    } else if (!temporary || now_ns - im->failing_since_ns >= im->target->retry_s * NS_PER_S) {
-        output_error(im->target->verb, "%s", b->error.text);
+    } else if (!temporary || now_ns - im->failing_since_ns >= im->retry_s * NS_PER_S) {
+        output_error(IMPORT_VERB, "%s", b->error.text);
         return false;
     }
     if (now_ns >= im->next_notice_ns) {
         im->next_notice_ns = now_ns + NOTICE_NS;
-        output_error(im->target->verb, "waiting: %s",
+        output_error(IMPORT_VERB, "waiting: %s",
                      full ? "the queue must drain first; see `tallyman status`" : b->error.text);
     }
     pause_ms(RETRY_MS);
@@ -131,7 +130,7 @@ static bool handle_response(struct import *im, struct batch *b)
 
     im->connected |= status != 0;
     if (status == 200 && !count_response(im, b)) {
-        output_error(im->target->verb, "%s sent an invalid response", client_where(b->client));
+        output_error(IMPORT_VERB, "%s sent an invalid response", client_where(b->client));
         return false;
     }
     if (status != 0 && status != 200) {
@@ -197,7 +196,7 @@ bool import_add(struct import *im, const char *file, uint64_t number, struct sli
     buf_put_slice(&b->text, text);
     buf_put_char(&b->text, '\n');
     if (b->text.failed || b->files.failed) {
-        output_error(im->target->verb, "out of memory");
+        output_error(IMPORT_VERB, "out of memory");
         return false;
     }
     b->line[b->count++] = (struct line){name, number, start, b->text.len};
@@ -214,24 +213,21 @@ bool import_finish(struct import *im)
     return true;
 }
 
-int import_open(struct import **out, const struct client_target *target,
+int import_open(struct import **out, const struct client *client, uint64_t retry_s,
                 const struct client_request *request, struct import_totals *totals, struct err *e)
 {
-    struct client_target without_retries = *target;
     struct import *im = *out = calloc(1, sizeof *im);
     int r = 0;
 
     if (im == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");
     }
-    im->target = target;
+    im->retry_s = retry_s;
     im->totals = totals;
-    without_retries.retry_s = 0;
     for (struct batch *b = im->batch; r == 0 && b < im->batch + BATCHES; b++) {
         b->request = *request;
         b->request.post = true;
-        r = b == im->batch ? client_open(&b->client, &without_retries, e)
-                           : client_copy(&b->client, im->batch[0].client, e);
+        r = client_copy(&b->client, client, e);
     }
     return r;
 }

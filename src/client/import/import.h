@@ -6,6 +6,7 @@
 #include <inttypes.h>
 
 #include "client/client.h"
+#include "client/import/messages.h"
 
 #define IMPORT_TOTALS "%" PRIu64 " imported, %" PRIu64 " duplicates, %" PRIu64 " invalid"
 
@@ -13,11 +14,12 @@ struct import;
 
 struct import_totals {
     uint64_t imported, duplicates, invalid;
+    struct import_messages messages;
 };
 
 /* Borrows its arguments, and adds to *totals as the server acknowledges lines. `request` needs only
- * a path and a query. Fails like client_open. Call import_close even after a failure. */
-int import_open(struct import **out, const struct client_target *target,
+ * a path and a query. `client` must not retry by itself. Call import_close even after a failure. */
+int import_open(struct import **out, const struct client *client, uint64_t retry_s,
                 const struct client_request *request, struct import_totals *totals,
                 struct err *e) MUST_CHECK;
 void import_close(struct import *im);

@@ -1,6 +1,11 @@
 /* Mixpanel's raw event export: `event`, and everything else in `properties`. */
+#include "base/text.h"
 #include "client/import/convert.h"
+#include "client/import/url.h"
 #include "events/ingest/posthog_fields.h"
+
+/* For events without a user. The reports count no person for a UUID whose profile is turned off. */
+#define NO_USER "00000000-0000-0000-0000-000000000000"
 
 /* X(symbol, Mixpanel's property, the property that gets a copy) */
 #define PROPERTIES(X)                                    \
@@ -18,6 +23,10 @@
     X(SYSTEM, "$os", NULL)                               \
     X(DEVICE, "$device", NULL)                           \
     X(REFERRER, "$referrer", NULL)                       \
+    X(URL, "$current_url", NULL)                         \
+    X(PROCESSED, "mp_processing_time_ms", NULL)          \
+    X(DELETED, "$is_deleted", NULL)                      \
+    X(EVENT_TYPE, "$event_type", NULL)                   \
     X(HOST, "current_domain", "$host")                   \
     X(PATH, "current_url_path", "$pathname")             \
     X(COUNTRY, "mp_country_code", "$geoip_country_code") \
@@ -66,6 +75,7 @@ static void put_uuid(struct import_line *out, struct slice event, const struct s
     }
     buf_put_i64(&out->scratch, time_us / 1000000);
     if (p[INSERT_ID].len == 0) {
+        out->lacks_id = true;
         buf_put_slice(&out->scratch, properties);
     }
     import_put_uuid(out, "mixpanel");
@@ -86,6 +96,63 @@ static struct slice read_merge(struct slice ids, struct import_call *call)
     return without_prefix(import_text(second));
 }
 
+/* The $event_type of posthog-js's $autocapture for the same action, or empty. */
+static struct slice autocapture_type(struct slice event)
+{
+    if (slice_eq(event, SLICE("$mp_click"))) {
+        return SLICE("click");
+    }
+    if (slice_eq(event, SLICE("$mp_input_change"))) {
+        return SLICE("change");
+    }
+    return slice_eq(event, SLICE("$mp_submit")) ? SLICE("submit") : SLICE("");
+}
+
+/* Mixpanel's SDK repeats a campaign on all later visits, and the reports take a visit's campaign
+ * from its first view. So a view keeps the names utm_* only for the values in its own URL. */
+static void put_view_fields(struct buf *b, struct slice properties, struct slice url)
+{
+    struct json_iter it = json_iter_object(properties);
+
+    for (struct slice name, value; json_next_member(&it, &name, &value);) {
+        bool stored = slice_starts(name, SLICE("utm_")) && !import_url_has_parameter(url, name);
+
+        import_put_field(b, stored ? "stored_" : "", name, value);
+    }
+}
+
+static void put_properties(struct buf *b, struct slice *p, struct slice properties, bool is_view)
+{
+    if (is_view || slice_eq(p[LIBRARY], SLICE("web"))) {
+        p[PATH] = import_either(p[PATH], import_url_path(p[URL]));
+    } else {
+        p[PATH].len = 0; /* a server's path can be a secret */
+    }
+    import_put_copies(b, copies, p, COUNT);
+    if (is_view && p[REFERRER].len == 0) {
+        jw_cstr(b, "$referrer", "$direct");
+    }
+    import_put_device(b, SLICE(""), SLICE(""), import_either(p[DEVICE], p[SYSTEM]));
+    if (is_view && p[URL].len > 0 && text_has(properties, "utm_")) {
+        put_view_fields(b, properties, p[URL]);
+    } else {
+        import_put_fields(b, properties);
+    }
+}
+
+/* Older projects export their local time as if it were a Unix time. */
+static bool read_times(const struct slice *p, struct import_call *call, struct import_line *out)
+{
+    bool local = false;
+
+    (void)import_time(p[PROCESSED], &out->processed_us, &local);
+    if (!import_time(p[TIME], &call->time_us, &local)) {
+        return false;
+    }
+    out->clock = local || !text_has(p[TIME], ":") ? IMPORT_CLOCK_USUALLY_UTC : IMPORT_CLOCK_FIXED;
+    return true;
+}
+
 const char *import_mixpanel(struct slice record, struct import_line *out)
 {
     const struct slice field_names[] = {SLICE("event"), SLICE("properties")};
@@ -102,17 +169,27 @@ const char *import_mixpanel(struct slice record, struct import_line *out)
     for (size_t i = 0; i < COUNT; i++) {
         p[i] = import_text(values[i]);
     }
-    if (!import_time(p[TIME], &call.time_us)) {
+    if (slice_eq(event, SLICE("$delete")) || slice_eq(values[DELETED], SLICE("true"))) {
+        out->deleted = true;
+        return NULL;
+    }
+    if (!read_times(p, &call, out)) {
         return IMPORT_BAD_TIME;
     }
-    struct slice joined = read_ids(p, &call);
+    struct slice joined = read_ids(p, &call), action = autocapture_type(event);
     bool is_view = slice_eq(event, SLICE("$mp_web_page_view"));
     if (is_view) {
         call.event = SLICE("$pageview");
+    } else if (action.len > 0) {
+        call.event = SLICE("$autocapture");
     } else if (slice_eq(event, SLICE("$create_alias"))) {
         call.type = SLICE("capture");
     } else if (slice_eq(event, SLICE("$merge"))) {
         alias = read_merge(values[MERGED_IDS], &call);
+    }
+    bool has_no_user = call.user.len + call.device.len == 0 && slice_eq(call.type, SLICE("track"));
+    if (has_no_user) {
+        call.user = SLICE(NO_USER);
     }
     const char *invalid = import_open_call(b, &call);
     if (invalid != NULL) {
@@ -124,17 +201,15 @@ const char *import_mixpanel(struct slice record, struct import_line *out)
         import_open_person(b, joined);
         jw_end_object(b);
     }
-    if (!is_view && !slice_eq(p[LIBRARY], SLICE("web"))) {
-        p[PATH].len = 0; /* a server's path can be a secret */
-    }
     jw_object(b, "properties");
-    import_put_copies(b, copies, p, COUNT);
-    if (is_view && p[REFERRER].len == 0) {
-        jw_cstr(b, "$referrer", "$direct");
-    }
-    import_put_device(b, SLICE(""), SLICE(""), import_either(p[DEVICE], p[SYSTEM]));
     import_put_text(b, "alias", alias);
-    import_put_fields(b, properties);
+    if (p[EVENT_TYPE].len == 0) {
+        import_put_text(b, "$event_type", action);
+    }
+    if (has_no_user) {
+        jw_bool(b, "$process_person_profile", false);
+    }
+    put_properties(b, p, properties, is_view);
     buf_put_cstr(b, "}}");
     return NULL;
 }

@@ -2,6 +2,7 @@
 #include "client/import/preview.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/text.h"
@@ -31,13 +32,38 @@ static int count_event(struct import_preview *p, const struct queue_event *q, st
     return first ? json_mend(q->text, &p->example, e) : 0;
 }
 
+/* The caller frees b->arena and b->event. */
+static int parse(struct capture_batch *b, const struct project *project, struct slice line,
+                 struct err *e)
+{
+    static struct capture limits = {.options = {.batch_events_max = 1}};
+
+    *b = (struct capture_batch){
+        .c = &limits, .project = project, .dialect = CAPTURE_NATIVE, .may_delete = true};
+    arena_init(&b->arena, 4 * line.len + 65536);
+    return import_parse(b, line, e);
+}
+
+bool import_preview_uuid(const char *project, struct slice line, struct uuid *out)
+{
+    struct project named = {0};
+    struct capture_batch b;
+    struct err e;
+
+    (void)snprintf(named.name, sizeof named.name, "%s", project);
+    int r = parse(&b, &named, line, &e);
+    bool valid = r == 0 && b.count > 0 && b.event->outcome == CAPTURE_STORED;
+    *out = valid ? b.event->ev.uuid : (struct uuid){0};
+    arena_free(&b.arena);
+    free(b.event);
+    return r == 0;
+}
+
 int import_preview_add(struct import_preview *p, const char *format, struct slice line,
                        struct err *e)
 {
     static const struct project project = {.name = "preview"};
-    static struct capture limits = {.options = {.batch_events_max = 1}};
-    struct capture_batch b = {
-        .c = &limits, .project = &project, .dialect = CAPTURE_NATIVE, .may_delete = true};
+    struct capture_batch b;
     size_t i = 0;
 
     while (i < p->format_count && strcmp(p->format[i], format) != 0) {
@@ -46,8 +72,7 @@ int import_preview_add(struct import_preview *p, const char *format, struct slic
     if (i == p->format_count && i < IMPORT_COUNT(p->format)) {
         p->format[p->format_count++] = format;
     }
-    arena_init(&b.arena, 4 * line.len + 65536);
-    int r = import_parse(&b, line, e);
+    int r = parse(&b, &project, line, e);
     if (r == 0 && b.count > 0) {
         r = b.event->outcome == CAPTURE_STORED
                 ? count_event(p, &b.event->ev, e)
@@ -91,7 +116,8 @@ static void print_text(struct import_preview *p, const char *from, const char *t
     output_put(SLICE("\n"));
 }
 
-bool import_preview_print(struct import_preview *p, bool json, uint64_t invalid, bool complete)
+bool import_preview_print(struct import_preview *p, bool json, uint64_t invalid, bool complete,
+                          const char *more)
 {
     char from[TIMEFMT_US_LEN + 1], to[TIMEFMT_US_LEN + 1];
     struct buf b = {0};
@@ -102,8 +128,8 @@ bool import_preview_print(struct import_preview *p, bool json, uint64_t invalid,
     if (!json) {
         print_text(p, from, to);
         output_printf("%" PRIu64 " events, %" PRIu64 " person rows, %" PRIu64
-                      " invalid; nothing was stored\n",
-                      p->events, p->persons, invalid);
+                      " invalid%s; nothing was stored\n",
+                      p->events, p->persons, invalid, more);
         return true;
     }
     buf_put_cstr(&b, "{\"formats\":[");
@@ -124,7 +150,7 @@ bool import_preview_print(struct import_preview *p, bool json, uint64_t invalid,
     jw_uint(&b, "person_rows", p->persons);
     jw_uint(&b, "invalid", invalid);
     jw_bool(&b, "complete", complete);
-    buf_put_cstr(&b, "}\n");
+    buf_printf(&b, "%s}\n", more);
     bool whole = !b.failed;
     output_put(whole ? buf_slice(&b) : SLICE(""));
     buf_free(&b);

@@ -4,6 +4,7 @@
 
 #include "base/buf.h"
 #include "base/err.h"
+#include "base/uuid.h"
 
 #define IMPORT_PREVIEW_NAMES 1000
 
@@ -24,7 +25,11 @@ struct import_preview {
 /* Fails if the line is invalid. `format` is a static string. */
 int import_preview_add(struct import_preview *p, const char *format, struct slice line,
                        struct err *e) MUST_CHECK;
-/* Returns false if memory ran out. */
-bool import_preview_print(struct import_preview *p, bool json, uint64_t invalid, bool complete);
+/* The UUID that the server reads or derives from a line; zero if a message ID stands for it.
+ * These two return false if memory ran out. */
+bool import_preview_uuid(const char *project, struct slice line, struct uuid *out);
+/* `more` ends the totals, as text or as JSON fields. */
+bool import_preview_print(struct import_preview *p, bool json, uint64_t invalid, bool complete,
+                          const char *more);
 
 #endif

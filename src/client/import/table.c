@@ -15,7 +15,8 @@ bool import_table_is(struct slice name, const char *wanted)
     size_t i = 0;
 
     while (i < name.len && wanted[i] != '\0' &&
-           (name.ptr[i] == ' ' ? '_' : ascii_lower(name.ptr[i])) == wanted[i]) {
+           (name.ptr[i] == ' ' ? '_' : ascii_lower(name.ptr[i])) ==
+               (wanted[i] == ' ' ? '_' : ascii_lower(wanted[i]))) {
         i++;
     }
     return i == name.len && wanted[i] == '\0';
@@ -39,6 +40,38 @@ static bool names_an_id(struct slice name)
            import_table_is(end, ".id") || slice_eq(slice_from(end, 1), SLICE("Id"));
 }
 
+static void find_id_column(struct import_table *t)
+{
+    const struct import_column *c = t->id_name != NULL ? import_table_find(t, t->id_name) : NULL;
+
+    t->id_index = c != NULL ? c->index : SIZE_MAX;
+    if (c != NULL) {
+        t->column[c->index].is_id = true;
+    }
+}
+
+static bool has(const struct import_table *t, const char *name)
+{
+    return import_table_find(t, name) != NULL;
+}
+
+/* With renamed columns these files could be read, but without their views, devices and IDs. */
+static void check_other_services(struct import_table *t)
+{
+    bool mixpanel = has(t, "$insert_id") || has(t, "mp_lib") || has(t, "mp_country_code") ||
+                    (has(t, "$device_id") && has(t, "$user_id"));
+
+    if (t->format == NULL && has(t, "event_type") && has(t, "amplitude_id")) {
+        t->problem = "Amplitude's CSV; import the ZIP archive of its Export API instead";
+    } else if (t->format == NULL && mixpanel && has(t, "time")) {
+        t->problem = "Mixpanel's CSV; do not rename its columns, but import the JSON Lines of "
+                     "Mixpanel's raw export (the Raw Event Export API)";
+    } else if (t->format != NULL && mixpanel && !t->is_posthog) {
+        t->warning = "this looks like Mixpanel's CSV, whose page views and devices are not "
+                     "recognised; import the JSON Lines of Mixpanel's raw export instead";
+    }
+}
+
 static void try_header(struct import_table *t, const struct import_row *row)
 {
     buf_clear(&t->names);
@@ -57,10 +90,12 @@ static void try_header(struct import_table *t, const struct import_row *row)
 
         t->column[i] = (struct import_column){.name = name, .index = i, .is_id = names_an_id(name)};
     }
+    find_id_column(t);
     import_columns_start(t);
     if (t->format == NULL) {
         import_umami_start(t);
     }
+    check_other_services(t);
     if (t->format != NULL && row->invalid != NULL) {
         (void)snprintf(t->message, sizeof t->message, "unreadable at line %" PRIu64 ": %s",
                        row->line, row->invalid);
@@ -102,6 +137,7 @@ const char *import_table_add(struct import_table *t, const struct import_row *ro
                              struct import_line *out)
 {
     size_t count = row->count, same = 0;
+    bool local = false;
 
     if (t->format == NULL) {
         try_header(t, row);
@@ -127,7 +163,7 @@ const char *import_table_add(struct import_table *t, const struct import_row *ro
     for (const struct import_column *c = t->column; c < t->column + count; c++) {
         struct slice cell = row->cell[c->index];
 
-        if (c->index == t->time_index && !import_time(cell, &t->time_us)) {
+        if (c->index == t->time_index && !import_time(cell, &t->time_us, &local)) {
             return describe(t, c, cell, IMPORT_BAD_TIME);
         }
         if (c->is_id && is_rounded(t, cell)) {
@@ -137,6 +173,10 @@ const char *import_table_add(struct import_table *t, const struct import_row *ro
         if (c->name.len == 0 && c->index > 0 && cell.len > 0) {
             return "the row has a value in a column without a name";
         }
+    }
+    out->clock = local ? IMPORT_CLOCK_UNKNOWN : IMPORT_CLOCK_FIXED;
+    if (t->id_index < count) {
+        json_put_string(&out->id, row->cell[t->id_index]);
     }
     return t->convert(t, row, out);
 }

@@ -13,8 +13,10 @@ struct import_column {
     bool is_id;
 };
 
-/* Start with a zeroed one. */
+/* Set the first field and zero the others. */
 struct import_table {
+    const char *id_name; /* the column that --id names, or NULL */
+    size_t id_index;     /* its place in the row; SIZE_MAX if the header lacks it */
     const char *format;  /* NULL until the header is found */
     const char *problem; /* what the file is, if it cannot be imported */
     const char *warning; /* the latest; the caller prints and clears it */
@@ -23,7 +25,7 @@ struct import_table {
     const char *(*convert)(struct import_table *, const struct import_row *, struct import_line *);
     size_t count, time_index;
     int64_t time_us; /* of the row that is being converted */
-    bool warned_of_zeros, warned_of_numbers;
+    bool is_posthog, warned_of_zeros, warned_of_numbers;
     struct buf names, paths, escaped;
     char message[300];
     struct import_column column[IMPORT_COLUMNS_MAX];

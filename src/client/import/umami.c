@@ -1,6 +1,7 @@
 /* Umami's website_event.csv. What Umami calls a session is a visitor, and its visit a session. */
 #include "base/text.h"
 #include "client/import/table.h"
+#include "client/import/url.h"
 
 /* X(symbol, Umami's column, the property that it becomes). Other columns keep their names. */
 #define COLUMNS(X)                                      \
@@ -47,7 +48,7 @@ static void put_url(struct import_line *out, const char *name, struct slice host
     buf_put_slice(url, query);
     buf_put_cstr(url, path.len > 0 ? "#" : "");
     buf_put_slice(url, path);
-    import_put_text(&out->text, name, buf_slice(url));
+    import_url_put(&out->text, name, buf_slice(url));
 }
 
 /* Older versions of Umami keep campaigns only in the query string. */
@@ -121,6 +122,9 @@ static const char *convert(struct import_table *t, const struct import_row *row,
     if (invalid != NULL) {
         return invalid;
     }
+    if (out->clock == IMPORT_CLOCK_UNKNOWN) {
+        out->clock = IMPORT_CLOCK_USUALLY_UTC;
+    }
     import_put_text(b, "uuid", v[EVENT_ID]);
     import_put_text(b, "session_id", v[VISIT]);
     jw_object(b, "properties");
@@ -136,7 +140,7 @@ static const char *convert(struct import_table *t, const struct import_row *row,
     put_url(out, "$current_url", v[HOST], v[PATH], v[QUERY]);
     /* A server has no screen, and its path can be a secret. */
     if (slice_eq(call.event, SLICE("$pageview")) || v[SCREEN].len > 0) {
-        import_put_text(b, "$pathname", text_take_until(&v[PATH], '#'));
+        import_url_put(b, "$pathname", text_take_until(&v[PATH], '#'));
     }
     if (v[REFERRER].len > 0) {
         put_url(out, "$referrer", v[REFERRER], v[REFERRER_PATH], v[REFERRER_QUERY]);
@@ -164,9 +168,13 @@ void import_umami_start(struct import_table *t)
     } else if (has[EVENT_ID] && has[VISITOR] && has[TIME] && has[TYPE] && has[PATH]) {
         t->format = "Umami";
         t->convert = convert;
-        t->warning = has[COUNTRY] ? NULL
-                                  : "countries and devices are missing; export Umami's "
-                                    "table website_event joined with session";
+        if (!has[COUNTRY]) {
+            t->warning = "countries and devices are missing; export Umami's table website_event "
+                         "joined with session";
+        } else if (!has[HOST]) {
+            t->warning = "the column hostname is missing, so the site counts as its own referrer; "
+                         "add s.hostname to the query";
+        }
         for (size_t i = 0; i < t->names.len; i++) {
             t->names.ptr[i] = (char)(t->names.ptr[i] == ' ' ? '_' : ascii_lower(t->names.ptr[i]));
         }

@@ -32,6 +32,7 @@ struct moment {
     unsigned year, month, day, hour, minute, second, us;
     int days_after; /* added to the date: ordinal and week dates count from January */
     int offset_min; /* of the zone, east of UTC */
+    bool has_zone;
 };
 
 static bool is_digit(char c)
@@ -255,6 +256,7 @@ static bool at_sign(const struct reader *r)
 static bool take_zone(struct reader *r, struct moment *m)
 {
     (void)take_spaces(r);
+    m->has_zone = at_letter(r) || at_sign(r);
     if (at_letter(r)) {
         const char *start = r->at;
         if (!take_zone_name(r, &m->offset_min)) {
@@ -486,6 +488,13 @@ static struct reader trimmed(struct slice text)
 
 bool times_parse(struct slice text, int64_t *us)
 {
+    bool local;
+    return times_parse_local(text, us, &local);
+}
+
+bool times_parse_local(struct slice text, int64_t *us, bool *local)
+{
+    *local = false;
     struct reader r = trimmed(text);
     struct moment m = {0};
     int64_t v;
@@ -516,6 +525,7 @@ bool times_parse(struct slice text, int64_t *us)
             read = read && two && day_first(&r, number, &m);
         }
     }
+    *local = !m.has_zone;
     return read && moment_us(&m, us);
 }
 

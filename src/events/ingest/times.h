@@ -13,6 +13,8 @@
  * Date, epoch seconds (9 to 11 digits), milliseconds (12 to 14), microseconds (15 to 17) and
  * nanoseconds as text. Years 1 to 9999, in UTC. Unix microseconds; *us is untouched on false. */
 bool times_parse(struct slice text, int64_t *us);
+/* The same. *local is true for a date or time without a zone, which an epoch is not. */
+bool times_parse_local(struct slice text, int64_t *us, bool *local);
 /* RFC 3339 with an offset only (v1). */
 bool times_parse_strict(struct slice text, int64_t *us);
 

@@ -70,7 +70,7 @@ def test_the_source_matches_events_that_were_also_sent_live(shared):
     assert "source must be" in run(shared.server, project, SAMPLES[1], "--source", "my site", check=1)[1]
 
 
-def test_every_invalid_line_is_reported_with_its_number(shared, workdir):
+def test_invalid_lines_are_reported_with_their_numbers(shared, workdir):
     project, path = shared.project(), workdir / "events.jsonl"
     invalid = [('{"event":\n', "invalid JSON"), ("[1]\n", "not a JSON object"), ('"é"\n', "UTF-8"),
                (line(timestamp=None), "timestamp is missing"), (line(timestamp="01/02/2024"), "ambiguous"),
@@ -80,8 +80,10 @@ def test_every_invalid_line_is_reported_with_its_number(shared, workdir):
     path.write_text("".join(line(n) + "\n" + text for n, (text, _) in enumerate(invalid)), "latin-1")
     totals, messages = run(shared.server, project, path, check=4)
     assert totals == (len(invalid), 0, len(invalid))
-    for n, (_, reason) in enumerate(invalid, 1):
-        assert reason in messages.split(f"{path}:{3 * n}: ")[1].split("\n")[0]
+    assert messages.count("distinct_id") == 11 and "the last of 600 such messages" in messages
+    numbered = list(enumerate(invalid, 1))
+    for n, (_, reason) in numbered[:21] + numbered[-1:]:
+        assert reason in messages.split(f"import: {path}:{3 * n}: ")[1].split("\n")[0]
     assert project.rejected() == []
 
 

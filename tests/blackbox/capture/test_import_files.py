@@ -23,9 +23,9 @@ def archive(members, method=zipfile.ZIP_DEFLATED):
 
 @pytest.fixture
 def preview(workdir):
-    def run(content, check=0):
+    def run(content, check=0, *flags):
         (workdir / "export").write_bytes(content.encode() if isinstance(content, str) else content)
-        result = tallyman("import", "shop", "--dry-run", "--json", workdir / "export")
+        result = tallyman("import", "shop", "--dry-run", "--json", "--data", workdir, workdir / "export", *flags)
         assert result.returncode == check, result.stderr
         return json.loads(result.stdout), result.stderr
     return run
@@ -33,8 +33,8 @@ def preview(workdir):
 
 def test_every_way_to_save_a_table_gives_the_same_event(preview):
     text = HEADER + ROW
-    expected = preview(text)
-    assert expected[0]["example"] == {
+    expected = preview(text)[0]
+    assert expected["example"] == {
         "event": "order", "distinct_id": "007", "timestamp": "2024-01-31T12:00:00.000000Z",
         "properties": {"note": "Zoë"}, "uuid": "5de9c3c0-746a-82cf-bd30-1bc87d844435"}
     for saved in (text.encode("utf-8-sig"), text.replace(",", "\t").encode("utf-16"), text.replace(",", " ; "),
@@ -42,7 +42,8 @@ def test_every_way_to_save_a_table_gives_the_same_event(preview):
                   'sep=,\nOrders; all "shops"\n,,,\n' + text + "\ufeff" + HEADER, "[Draft] Orders\n" + text,
                   archive({"a/": "", "a/b": text}), gzip.compress(text.encode()),
                   ",note,TIMESTAMP,Distinct ID,Event,x\n0,Zoë,1706702400,007,order,\n"):
-        assert preview(saved) == expected, saved
+        shown, messages = preview(saved, 0, "--timezone", "UTC")
+        assert shown == expected and messages.count("warning") == messages.count("rows have no ID") == 1, saved
 
 
 def test_derived_ids_never_change(preview):
@@ -51,6 +52,7 @@ def test_derived_ids_never_change(preview):
     ids = [preview(header + ROW.replace("Zoë", cell))[0]["example"]["uuid"]
            for header, cell in ((HEADER, "9.50"), (HEADER.upper(), "9.5"), (HEADER, "95"))]
     assert ids[0] == ids[1] != ids[2]
+    assert preview(HEADER + ROW, 0, "--id", "note")[0]["example"]["uuid"] == "bb295bb2-7226-81a3-b102-e2bedb96bc03"
 
 
 def test_cells_get_types(preview):
@@ -101,9 +103,9 @@ def test_every_member_that_is_not_imported_is_named(preview):
     assert all(f"export/{name}" in messages for name in others), messages
 
 
-def test_the_summary_is_bounded_and_masks_control_characters():
+def test_the_summary_is_bounded_and_masks_control_characters(workdir):
     rows = "a\x1b[2J,u,2024-03-01,\n" + ROW * 2 + "".join(f"e{n},u,2024-02-01,\n" for n in range(1005))
-    out = tallyman("import", "shop", "--dry-run", "-", input=HEADER + rows).stdout
+    out = tallyman("import", "shop", "--dry-run", "--data", workdir, "-", input=HEADER + rows).stdout
     lines = [" ".join(line.split()) for line in out.splitlines()]
     assert lines[:5] == ["Format: CSV", "Period: 2024-01-31T12:00:00Z to 2024-03-01T00:00:00Z",
                          "Events, including duplicates:", "2 order", "1 a?[2J"]
@@ -146,3 +148,54 @@ def test_a_date_without_separators_is_no_unix_time_in_json(preview):
 def test_amplitudes_device_family_is_no_operating_system(preview, family, system, device):
     shown = preview((SAMPLES / "amplitude.jsonl").read_text().replace("Mac", family))[0]["example"]["properties"]
     assert (shown["$device"], shown.get("$os"), shown.get("$device_type")) == (family, system, device)
+
+
+def mixpanel_rows(delays_s, name="e", **properties):
+    return "".join(json.dumps({"event": name, "properties": {
+        "time": 1665032400, "mp_processing_time_ms": (1665032400 + delay) * 1000 + 300, "distinct_id": "u",
+        "$insert_id": str(n), **properties}}) + "\n" for n, delay in enumerate(delays_s))
+
+
+@pytest.mark.parametrize("zone, hours, shown", [
+    ("Asia/Seoul", 9, "9:00 hours later"), ("America/Los_Angeles", -7, "7:00 hours earlier")])
+def test_mixpanels_local_times_are_noticed(preview, zone, hours, shown):
+    for rows in (1, 250):
+        local = mixpanel_rows([2 - hours * 3600] * rows)
+        assert preview(local)[1].count(shown) == 1 and "warning" not in preview(local, 0, "--timezone", zone)[1]
+    utc = mixpanel_rows([-hours * 3600, 5000, 40000, 1, 3, 60, 2])
+    assert "warning" not in preview(utc)[1] and "--timezone looks wrong" in preview(utc, 0, "--timezone", zone)[1]
+
+
+def test_mixpanels_deleted_rows_are_left_out(preview):
+    text = mixpanel_rows([0], "$delete") + "".join(mixpanel_rows([0], **{"$is_deleted": d}) for d in (True, False))
+    shown, messages = preview(text, 4)
+    assert (shown["counts"], shown["invalid"]) == ({"e": 1}, 0) and "rows left out: 2" in messages
+
+
+@pytest.mark.parametrize("text, status, advice", [
+    ("event,time,distinct_id,$insert_id,$device_id,$user_id\n", 1, "Mixpanel's raw export"),
+    ("event,timestamp,distinct_id,$insert_id,$device_id,$user_id\n", 0, "Mixpanel's raw export"),
+    ("amplitude_id,event_type,event_time\n", 1, "Export API"),
+    ('{"error": {"http_code": 403, "type": "unspecified", "message": "Invalid API Key"}}', 1, "Invalid API Key"),
+    ("event_id,session_id,created_at,event_type,url_path,country\n", 0, "s.hostname"),
+    (HEADER + ROW.replace("007", "17850.0"), 0, "differs from 17850;"),
+    ('{"event":"e","distinct_id":17850.0,"timestamp":"2024-01-31"}', 0, "differs from 17850;"),
+    ('{"event":"e","distinct_id":"u","timestamp":"2024-01-31","properties.$browser":"Firefox"}', 4, "flattened"),
+    ('{"event_type":"e","user_id":"u","event_time":"2024-01-31","event_properties.a":1}', 4, "flattened")],
+    ids=range(9))
+def test_a_mistaken_export_gets_advice(preview, text, status, advice):
+    assert advice in preview(text, status)[1]
+
+
+def test_only_posthogs_csv_loses_the_apostrophe_before_a_formula(preview):
+    row = "e,'+15550100,2024-01-31,'-5\n"
+    assert preview(HEADER + row)[0]["example"]["distinct_id"] == "'+15550100"
+    shown = preview(HEADER.replace("note", "properties.note") + row)[0]["example"]
+    assert (shown["distinct_id"], shown["properties"]) == ("+15550100", {"note": "-5"})
+    assert shown["uuid"] == preview(HEADER + row)[0]["example"]["uuid"]
+
+
+def test_many_rows_with_one_fault_give_few_messages(preview):
+    shown, messages = preview(HEADER + "".join(f"e,u,1/{n % 28 + 1}/2024,\n" for n in range(3000)) + "e,u\n", 4)
+    assert shown["invalid"] == 3001 and messages.count("ambiguous") == 11
+    assert "the last of 3000" in messages and "export:3002: the header has" in messages

@@ -105,7 +105,7 @@ def test_folders_are_read_at_any_depth_without_their_manifests(shared, workdir):
         (top / name).parent.mkdir(parents=True, exist_ok=True)
         (top / name).write_bytes(content)
     (top / "web/loop").symlink_to(top)
-    totals, messages = run(shared.server, project, f"{top}/", check=4)
+    totals, messages = run(shared.server, project, f"{top}/", "--timezone", "UTC", check=4)
     assert totals == (6, 0, 1) and len(messages.splitlines()) == 1 and f"{top}/bad:1: " in messages
     (workdir / "empty").mkdir()
     assert "has no files" in run(shared.server, project, workdir / "empty", check=1)[1]

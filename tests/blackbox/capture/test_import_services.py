@@ -84,6 +84,14 @@ def test_mixpanels_original_id_merge(client):
     assert client.profiles().keys() == {"ann pc phone", "bob old", "x y"}
 
 
+def test_mixpanels_events_without_a_user_add_no_person(client):
+    jobs = [mixpanel("renewed", "", insert_id=n) for n in range(3)]
+    assert load(client, lines([mixpanel("e", "ann"), *jobs])) == (4, 0, 0)
+    client.settle()
+    totals = client.call("get-traffic", "traffic", 200, DAY)["current"]
+    assert (totals["events"], totals["persons"]) == (4, 1) and client.profiles() == {}
+
+
 def test_amplitude(client, workdir):
     def record(n, **fields):
         return json.loads((SAMPLES / "amplitude.jsonl").read_text()) | {
@@ -167,7 +175,7 @@ def test_amplitudes_session_minus_one_joins_a_device_without_a_session(client):
 def test_erasure_reaches_an_umami_user_but_not_a_later_import(client):
     text = umami("s1,,1,,/#/pricing,", "s1,ann,1,,/#/pricing,", "s2,ann,1,,/docs#top,", 's3,,1,,/a"b,')
     load(client, text)
-    check_traffic(client, (2, 3, 4), pages={"/#/pricing": 1, "/docs": 1, '/a"b': 1})
+    check_traffic(client, (2, 3, 4), pages={"/#/pricing": 1, "/docs": 1, "/a%22b": 1})
     client.cli("erase", "ann", "--yes")
     assert load(client, text) == (0, 4, 0) and senders(client) == ["s3"]
     load(client, lines(amplitude(user, "s1", user_properties={"plan": "pro"}) for user in ("ann", None)))

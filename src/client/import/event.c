@@ -1,0 +1,216 @@
+/* The fields of a line are chosen as in events/ingest/import.c. Only the top level is read, and
+ * validation is left to the server. */
+#include "client/import/event.h"
+
+#include "base/text.h"
+#include "base/timefmt.h"
+#include "client/import/preview.h"
+#include "events/ingest/identity.h"
+#include "events/ingest/internal.h"
+#include "events/ingest/times.h"
+#include "json/tolerant.h"
+
+#define FIELDS(X)                                    \
+    X(EVENT, "event", NULL)                          \
+    X(UUID, "uuid", NULL)                            \
+    X(DISTINCT_ID, "distinct_id", NULL)              \
+    X(TIMESTAMP, "timestamp", NULL)                  \
+    X(PROPERTIES, "properties", NULL)                \
+    X(TYPE, "type", NULL)                            \
+    X(RECEIVED_AT, "received_at", NULL)              \
+    X(ID, "id", NULL)                                \
+    X(NAME, "name", NULL)                            \
+    X(USER_ID, "userId", NULL)                       \
+    X(ANONYMOUS_ID, "anonymousId", NULL)             \
+    X(MESSAGE_ID, "messageId", NULL)                 \
+    X(ORIGINAL_TIMESTAMP, "originalTimestamp", NULL) \
+    X(SEGMENT_RECEIVED, "receivedAt", NULL)
+
+enum { FIELDS(IMPORT_SYMBOL) COUNT };
+static const struct slice names[] = {FIELDS(IMPORT_NAME)};
+
+int import_options_prepare(struct import_options *o, struct err *e)
+{
+    int r = o->timezone != NULL ? import_zone_load(&o->zone, o->timezone, e) : 0;
+    bool local = false;
+
+    if (r != 0 || o->before == NULL) {
+        return r;
+    }
+    if (!import_time(slice_cstr(o->before), &o->before_us, &local)) {
+        return err_set(e, ERR_USAGE,
+                       "--before \"%.60s\" is unreadable or ambiguous; write it as 2024-01-31 or "
+                       "2024-01-31T12:00:00Z",
+                       o->before);
+    }
+    if (local) {
+        o->before_us = import_zone_to_utc(&o->zone, o->before_us);
+    }
+    return 0;
+}
+
+/* ---- reading ---- */
+
+/* False unless the text is an object. */
+static bool read_fields(struct slice text, struct slice *fields, bool *flattened)
+{
+    struct json_iter it = json_iter_object(text);
+
+    for (struct slice name, value; json_next_member(&it, &name, &value);) {
+        bool escaped = memchr(name.ptr, '\\', name.len) != NULL;
+        size_t i = 0;
+
+        while (i < COUNT &&
+               !(escaped ? json_string_is(name, names[i]) : slice_eq(name, names[i]))) {
+            i++;
+        }
+        if (slice_eq(value, SLICE("null"))) {
+            value.len = 0;
+        }
+        if (i < COUNT) {
+            fields[i] = value;
+        } else if (value.len > 0 && !*flattened) {
+            *flattened = import_is_flattened(text, name);
+        }
+    }
+    return it.ended;
+}
+
+static bool is_uuid(struct slice value)
+{
+    struct uuid uuid;
+
+    return identity_parse_loose(import_text(value), &uuid) && !uuid_is_zero(&uuid);
+}
+
+static bool read_time(const struct slice *f, struct buf *scratch, int64_t *us, bool *local)
+{
+    struct slice text = import_text(
+        import_either(f[TIMESTAMP], import_either(f[ORIGINAL_TIMESTAMP], f[SEGMENT_RECEIVED])));
+
+    scratch->len = 0;
+    json_unescape(import_either(text, SLICE("")), scratch);
+    return scratch->len > 3 && memchr(scratch->ptr, '/', 3) == NULL &&
+           times_parse_local(buf_slice(scratch), us, local);
+}
+
+/* A field of the record, or else a property. The result may be in `memory`. */
+static struct slice find_id(struct slice name, struct slice record, struct slice properties,
+                            struct buf *memory)
+{
+    struct slice value, inner;
+
+    if (json_member(capture_trim(record), name, &value)) {
+        return import_text(value);
+    }
+    if (slice_starts(name, SLICE("properties."))) {
+        name = slice_from(name, strlen("properties."));
+    }
+    if (properties.len > 0 && json_string_raw(properties, &inner)) {
+        json_unescape(inner, memory);
+        properties = buf_slice(memory);
+    }
+    return properties.len > 0 && json_member(properties, name, &value) ? import_text(value)
+                                                                       : SLICE("");
+}
+
+const char *import_event_read(const struct import_options *o, struct slice record,
+                              struct import_line *line, struct import_event *out)
+{
+    struct slice f[COUNT] = {0};
+    bool flattened = false, local = false;
+
+    *out = (struct import_event){.text = import_either(buf_slice(&line->text), record),
+                                 .clock = line->clock,
+                                 .processed_us = line->processed_us};
+    if (!read_fields(capture_trim(out->text), f, &flattened)) {
+        return NULL;
+    }
+    if (flattened) {
+        return IMPORT_FLATTENED;
+    }
+    out->found = read_time(f, &line->scratch, &out->written_us, &local);
+    if (local && (f[TYPE].len == 0 || f[RECEIVED_AT].len == 0)) { /* Tallyman exports UTC */
+        out->clock = IMPORT_CLOCK_UNKNOWN;
+    }
+    out->time_us = out->clock == IMPORT_CLOCK_FIXED ? out->written_us
+                                                    : import_zone_to_utc(&o->zone, out->written_us);
+    out->is_segment =
+        f[DISTINCT_ID].len == 0 && f[TYPE].len + f[USER_ID].len + f[ANONYMOUS_ID].len > 0;
+    out->name = import_text(import_either(f[EVENT], f[NAME]));
+    out->user = import_text(import_either(f[DISTINCT_ID], f[USER_ID]));
+    out->has_uuid = !out->is_segment && (is_uuid(f[UUID]) || is_uuid(f[ID]));
+    out->has_id = (out->has_uuid && !line->lacks_id) || import_text(f[MESSAGE_ID]).len > 0;
+    if (o->id != NULL && record.len > 0) {
+        out->id = find_id(slice_cstr(o->id), record, f[PROPERTIES], &line->id);
+    } else if (!line->id.failed) {
+        out->id = import_text(buf_slice(&line->id));
+    }
+    return NULL;
+}
+
+/* ---- rewriting ---- */
+
+/* These inputs must never change, or a repeated import doubles events. */
+static void derive_uuid(const struct import_event *event, struct buf *scratch, struct uuid *out)
+{
+    scratch->len = 0;
+    json_unescape(import_either(event->name, json_raw_or_empty(event->text, "type")), scratch);
+    buf_put_char(scratch, '\0');
+    json_unescape(event->id, scratch);
+    identity_derive(SLICE(""), SLICE("id"), buf_slice(scratch), out);
+}
+
+/* Copies the event with its new time, and with `uuid` unless that is zero. */
+static void put_event(struct import_line *line, const struct import_event *event,
+                      const struct uuid *uuid)
+{
+    const char *id_field = event->is_segment ? "messageId" : "uuid";
+    bool new_time = event->time_us != event->written_us, new_id = !uuid_is_zero(uuid);
+    struct json_iter it = json_iter_object(event->text);
+    struct buf *b = &line->rewritten;
+    char when[TIMEFMT_US_LEN + 1], id[UUID_TEXT_LEN];
+
+    buf_put_char(b, '{');
+    for (struct slice name, value; json_next_member(&it, &name, &value);) {
+        if (new_id && json_string_is(name, slice_cstr(id_field))) {
+            import_put_text(b, "original_id", line->lacks_id ? SLICE("") : import_text(value));
+        } else if (!new_time || !json_string_is(name, SLICE("timestamp"))) {
+            import_put_field(b, "", name, value);
+        }
+    }
+    if (new_time) {
+        timefmt_us(when, event->time_us);
+        jw_cstr(b, "timestamp", when);
+    }
+    if (new_id) {
+        uuid_text(id, uuid);
+        import_put_text(b, id_field, slice_of(id, sizeof id));
+    }
+    jw_end_object(b);
+}
+
+const char *import_event_rewrite(const struct import_options *o, struct import_line *line,
+                                 struct import_event *event)
+{
+    struct uuid uuid = {0};
+    struct slice text = capture_trim(event->text);
+
+    if (!event->found || (o->id == NULL && event->time_us == event->written_us) ||
+        (line->text.len == 0 && json_event_check(text, &text, NULL) != 0)) {
+        return NULL;
+    }
+    event->text = text;
+    if (o->id != NULL && event->id.len == 0) {
+        return "the row has no value for --id; import such rows from a file of their own";
+    }
+    if (o->id != NULL) {
+        derive_uuid(event, &line->scratch, &uuid);
+    } else if (!event->has_uuid && !import_preview_uuid(o->project, text, &uuid)) {
+        /* Without that UUID, the server would hash the new time instead of the one as written. */
+        return "out of memory";
+    }
+    put_event(line, event, &uuid);
+    event->text = buf_slice(&line->rewritten);
+    return NULL;
+}

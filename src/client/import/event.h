@@ -1,0 +1,38 @@
+/* Applies --before, --timezone and --id to a line for the import endpoint, whatever its format was.
+ * A line that no option changes is sent byte for byte, because its UUID may be its hash. */
+#ifndef CLIENT_IMPORT_EVENT_H
+#define CLIENT_IMPORT_EVENT_H
+
+#include "client/import/convert.h"
+#include "client/import/zone.h"
+
+struct import_options {
+    const char *project;
+    const char *before, *timezone, *id; /* as given, or NULL */
+    int64_t before_us;
+    struct import_zone zone;
+};
+
+/* What the options and warnings need to know about a line. The slices are escaped text. */
+struct import_event {
+    bool found; /* false for a person, or for a line that the server will reject */
+    bool is_segment, has_id, has_uuid;
+    enum import_clock clock;
+    int64_t time_us; /* after --timezone */
+    int64_t written_us, processed_us;
+    struct slice text, name, user;
+    struct slice id; /* the value that --id names */
+};
+
+/* Sets before_us and zone. Fails with ERR_USAGE. Call it before any thread starts. */
+int import_options_prepare(struct import_options *o, struct err *e) MUST_CHECK;
+
+/* Reads line->text, or `record` if that is empty. `record` is the file's JSON, and empty for CSV.
+ * These two return NULL, or why the line is invalid. */
+const char *import_event_read(const struct import_options *o, struct slice record,
+                              struct import_line *line, struct import_event *out);
+/* Applies --timezone and --id to event->text, which may then be in line->rewritten. */
+const char *import_event_rewrite(const struct import_options *o, struct import_line *line,
+                                 struct import_event *event);
+
+#endif

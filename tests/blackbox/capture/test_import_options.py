@@ -1,0 +1,174 @@
+"""tallyman import: --before, --timezone and --id, and the warnings that name them."""
+import datetime as dt
+import json
+import os
+import re
+import time
+import uuid
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from both_engines import engines, serving
+from capture_kit import rfc3339
+from conftest import free_port, tallyman
+from export_client import server_flags
+from person_client import Persons, event
+from test_import import line, run
+from test_import_formats import PARQUET
+from test_import_services import NOON, amplitude, lines, mixpanel, umami
+
+pytestmark = pytest.mark.costly
+HEADER = "event,distinct_id,timestamp,order_id,state\n"
+
+
+@pytest.fixture(scope="module", params=[*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
+def server(request, tmp_path_factory):
+    with serving(request.param, "--query-time-ms", "60s", *server_flags(tmp_path_factory.mktemp("key"))) as running:
+        yield running
+
+
+@pytest.fixture
+def client(server):
+    project = Persons(server)
+    server.allow_queries()
+    return project
+
+
+def load(client, text, *flags, check=0):
+    return run(client.server, client, "-", *flags, input=text, check=check)
+
+
+def dry_run(client, text, *flags):
+    return client.server.cli("import", client.name, "--dry-run", "-", *flags, input=text, check=0).stderr
+
+
+def stored_times(client):
+    client.settle()
+    return {row["distinct_id"]: row["timestamp"][:19].replace("T", " ") for row in client.view("events")}
+
+
+def each_format(when):
+    """One event in each, with the format as its user."""
+    seconds = int(dt.datetime.fromisoformat(when + "+00:00").timestamp())
+    return [f"{HEADER}e,csv,{when},1,paid\n", lines([mixpanel("e", "mixpanel", seconds)]),
+            lines([amplitude("amplitude", None, event_time=when)]), umami("umami,,1,,/,").replace("2024-01-31", when),
+            line(distinct_id="json", timestamp=when, properties='{"a":1}'),
+            line(distinct_id="posthog", timestamp=when, uuid=str(uuid.uuid4())),
+            lines([{"type": "page", "userId": "segment", "originalTimestamp": when, "messageId": when}]),
+            lines([{"type": "page", "userId": "bare", "timestamp": when}])]
+
+
+def test_before_leaves_out_later_events_but_not_persons_or_errors(client):
+    for early, late in zip(each_format("2024-01-31 23:59:59"), each_format("2024-02-01 00:00:00")):
+        assert load(client, early + late, "--before", "2024-02-01")[0] == (1, 0, 0, 1)
+    assert set(stored_times(client).values()) == {"2024-01-31 23:59:59"}
+    person = lines([{"person_id": str(uuid.uuid4()), "distinct_id": "ann", "properties": {"a": 1},
+                     "created_at": "2025-01-01"}])
+    assert load(client, person + line(timestamp="01/02/2025"), "--before", "2024-02-01", check=4)[0] == (1, 0, 1, 0)
+    for zone, totals in (("Asia/Seoul", (0, 0, 0, 1)), ("America/Lima", (1, 0, 0, 0))):
+        assert load(client, line(), "--before", "2024-01-31 12:00", "--timezone", zone)[0] == totals
+
+
+def test_timezone_moves_local_times_and_keeps_each_uuid(client):
+    fixed = [line(distinct_id="zoned"), f"{HEADER}e,unix,{NOON},1,paid\n"]
+    for text in each_format("2024-01-31 12:00:00") + fixed:
+        totals, messages = load(client, text, "--timezone", "Asia/Seoul")
+        assert totals == (1, 0, 0) and ("changed no" in messages) == (text in fixed or "amplitude" in text)
+        assert load(client, text)[0] == (0, 1, 0)
+    assert stored_times(client) == {
+        **dict.fromkeys("csv mixpanel umami json posthog segment bare".split(), "2024-01-31 03:00:00"),
+        **dict.fromkeys("amplitude zoned unix".split(), "2024-01-31 12:00:00")}
+
+
+@pytest.mark.parametrize("zone, days", [
+    ("America/New_York", "2024-03-10 2024-11-03 2050-03-13"), ("Australia/Lord_Howe", "2024-04-07 2024-10-06"),
+    ("Pacific/Apia", "2011-12-30 2011-12-31"), ("America/Sao_Paulo", "2018-11-04 2018-02-17")])
+def test_skipped_and_repeated_hours_get_the_offset_before_the_change(client, zone, days):
+    times = [dt.datetime.fromisoformat(day) + dt.timedelta(minutes=30 * n, seconds=second)
+             for day in days.split() for n in range(48) for second in (0, -1)]
+    load(client, HEADER + "".join(f"e,{when},{when},,\n" for when in times), "--timezone", zone)
+    assert stored_times(client) == {str(when): str(when - ZoneInfo(zone).utcoffset(when)) for when in times}
+
+
+@pytest.mark.no_asan  # the command loads libchdb
+def test_reading_parquet_does_not_reset_the_zone(client):
+    run(client.server, client, PARQUET, "-", "--timezone", "Asia/Seoul", input=line(timestamp="2024-02-01"))
+    assert stored_times(client) == {"zoë": "2024-01-31 12:00:00", "d": "2024-01-31 15:00:00"}
+
+
+def test_id_identifies_an_event_together_with_its_name(client):
+    rows = "order,ann,2024-01-31,1001,paid\norder,ann,2024-01-31,ü-2,paid\nrefund,ann,2024-01-31,1001,paid\n"
+    assert load(client, HEADER + rows, "--id", "Order ID", "--timezone", "UTC") == ((3, 0, 0), "")
+    later = rows.replace("paid", "shipped").replace("01-31", "02-01")
+    assert load(client, HEADER.replace("order_id", "uuid") + later, "--id", "uuid")[0] == (0, 3, 0)
+    for text in (line("order", properties={"$n": 1001}), line("order", properties='{"$n":"ü-2"}'),
+                 line("order", **{"$n": "ü-2"}), lines([mixpanel("order", "ann", n=1001)]),
+                 lines([{"type": "track", "event": "order", "userId": "u", "timestamp": NOON, "messageId": "m",
+                         "properties": {"$n": 1001}}])):
+        assert load(client, text, "--id", "$n")[0] == (0, 1, 0)
+    numbered = "," + HEADER + "".join(f"{n},order,ann,2024-01-31,,\n" for n in (0, 1, "", "1.2E+17"))
+    totals, messages = load(client, numbered, "--id", "", check=4)
+    assert totals == (2, 0, 2) and "input:4: the row has no value for --id" in messages and "rounded" in messages
+
+
+def test_a_wrong_option_stores_nothing(client, workdir):
+    (workdir / "a").write_text(HEADER + "".join(f"e,u,2024-01-31,{n},\n" for n in range(6000)))
+    (workdir / "b").write_text("event,distinct_id,timestamp\ne,u,2024-01-31\n")
+    (workdir / "c").write_text(line())
+    for flags, cause in [
+            (["--id", "order_id", workdir / "b"], 'b has no column "order_id"'),
+            (["--id", "order_id", workdir / "c"], "c has no field"), (["--id", "order_id", "-"], "only input"),
+            *[(["--timezone", zone], "unknown") for zone in ("Mars/Olympus", "Europe", "leapseconds", "", "UTC+9")],
+            *[(["--before", when], "unreadable") for when in ("01/02/2024", "yesterday", "")]]:
+        assert cause in client.server.cli("import", client.name, workdir / "a", *flags, input="", check=2).stderr
+    for name in "bc":
+        client.server.cli("import", client.name, "-", "--id", "order_id", input=(workdir / name).read_text(), check=2)
+    assert stored_times(client) == {}
+
+
+def test_the_overlap_warning_gives_the_time_for_before(client):
+    now = int(time.time())
+    text = lines(mixpanel("e", "u", now - seconds) for seconds in (601, 600, 0))
+    load(client, lines([mixpanel("e", "imported", now - 900)]))
+    load(client, lines([{"type": "page", "userId": "u", "timestamp": NOON}]), "--source", "web")
+    client.settle()
+    assert dry_run(client, text) == ""
+    client.send(event("live", at=now - 599.5), event("wrong clock", at=NOON))
+    client.settle()
+    warning = dry_run(client, text)
+    [limit] = re.findall(r"input:2: .* --before (\S+)", warning)
+    assert limit == rfc3339(now - 600)[:19] + "Z"
+    assert load(client, text, "--before", limit) == ((1, 0, 0, 2), "")
+    assert load(client, text)[1] == warning
+
+
+def test_webhooks_that_will_fire_are_named_if_the_key_may_list_them(client):
+    for name, names in (("crm", ["refund", "Käufe"]), ("all", []), ("other", ["signup"])):
+        client.call("create-pipeline", "pipelines", 201, {
+            "kind": "webhook", "name": name, "names": names, "url": f"http://127.0.0.1:{free_port()}/"})
+    text = lines(mixpanel(name, "u") for name in ("e", "Käufe", "refund"))
+    warnings = dry_run(client, text)
+    assert re.findall(r"webhook pl_\w+ \((\w+)\)", warnings) == ["all", "crm"]
+    env = {**os.environ, "TALLYMAN_TOKEN": client.key("events:write")}
+    for url in (client.server.url, f"http://127.0.0.1:{free_port()}"):
+        result = tallyman("import", client.name, "--url", url, "--dry-run", "-", input=text, env=env)
+        assert result.returncode == 0 and "warning" not in result.stderr and "not checked: webhooks" in result.stderr
+    assert load(client, text) == ((3, 0, 0), warnings)
+
+
+def test_events_from_before_an_erasure_get_a_warning(client):
+    client.send(event("ann"))
+    client.cli("erase", "ann", "--yes")
+    assert "users were erased" in dry_run(client, line(distinct_id="ann"))
+    assert "erased" not in dry_run(client, line(timestamp=rfc3339(time.time() + 60)))
+
+
+def test_a_file_gets_one_warning_for_missing_ids_and_one_for_missing_zones(client):
+    client.server.cli("project", "set", client.name, "--timezone", "America/New_York", check=0)
+    for text in (HEADER + "order,ann,2024-02-01,1,paid\n" * 3, line(timestamp="2024-02-01") * 3):
+        ids, times = dry_run(client, text).splitlines()
+        assert "--id COLUMN" in ids and "--timezone ZONE" in times and "America/New_York" in times
+        assert load(client, text) == ((1, 2, 0), f"{ids}\n{times}\n")
+    assert "--id COLUMN" in dry_run(client, lines([mixpanel("e", "u", insert_id=None)]))
+    assert dry_run(client, umami("s,,1,,/,").replace("screen", "country").replace("event_name", "hostname")) == ""
