@@ -150,3 +150,29 @@ standalone('posthog-js: after a move with the old key and an import, the query g
   assert.deepEqual((await server.api('/api/v1/status')).problems, [])
   await server.stop()
 }, { seconds: 480, pool: 'browser' })
+
+standalone('posthog-js: with flags_api_host, flags come from the old host and events go to Tallyman', async (world) => {
+  const server = new Tallyman(world.dir, 'flags-elsewhere')
+  world.closing.push(() => server.stop())
+  await server.start()
+  await server.project('shop')
+  await server.cli('key', 'create', 'shop', '--kind', 'capture', '--token', OLD_KEY)
+  const paths = new Set()
+  const flagsUrl = await listen(world, (req, res) => {
+    paths.add(req.url.split('?')[0])
+    res.writeHead(200, { 'Access-Control-Allow-Origin': '*', 'Access-Control-Allow-Headers': '*' })
+    res.end('{"flags":{"checkout":{"key":"checkout","enabled":true,"variant":"new"}}}')
+  })
+  const siteUrl = await listen(world, (req, res) => {
+    res.setHeader('Content-Type', 'text/html')
+    res.end(`<!doctype html><title>Shop</title>${inline(OLD_KEY, server.url, { ...OPTIONS, flags_api_host: flagsUrl }, [])}`)
+  })
+  const page = await (await launched()).newPage()
+  await page.goto(siteUrl)
+  await page.waitForFunction("posthog.__loaded && posthog.getFeatureFlag('checkout') === 'new'")
+  await until('the use of the flag is stored', async () =>
+    (await server.query("SELECT 1 FROM events WHERE event = '$feature_flag_called'", 'shop')).length > 0, 120, 500)
+  assert.deepEqual([...paths], ['/flags/'])
+  await page.close()
+  await server.stop()
+}, { seconds: 240, pool: 'browser' })
