@@ -4,8 +4,8 @@
 #include "client/import/url.h"
 #include "events/ingest/posthog_fields.h"
 
-/* For events without a user. The reports count no person for a UUID whose profile is turned off. */
-#define NO_USER "00000000-0000-0000-0000-000000000000"
+/* Events without a user share this ID, so that they do not each add a person. */
+#define NO_USER "$no_user"
 
 /* X(symbol, Mixpanel's property, the property that gets a copy) */
 #define PROPERTIES(X)                                    \

@@ -84,12 +84,13 @@ def test_mixpanels_original_id_merge(client):
     assert client.profiles().keys() == {"ann pc phone", "bob old", "x y"}
 
 
-def test_mixpanels_events_without_a_user_add_no_person(client):
+def test_mixpanels_events_without_a_user_share_one_id(client):
     jobs = [mixpanel("renewed", "", insert_id=n) for n in range(3)]
     assert load(client, lines([mixpanel("e", "ann"), *jobs])) == (4, 0, 0)
     client.settle()
     totals = client.call("get-traffic", "traffic", 200, DAY)["current"]
-    assert (totals["events"], totals["persons"]) == (4, 1) and client.profiles() == {}
+    assert (totals["events"], totals["persons"]) == (4, 2) and client.profiles() == {}
+    assert senders(client) == ["$no_user"] * 3 + ["ann"]
 
 
 def test_amplitude(client, workdir):
