@@ -113,14 +113,15 @@ def test_copies_and_uploads_stop_before_capture(start, small_disk, workdir, conf
 @pytest.mark.no_asan
 def test_a_recovery_stops_before_capture(start, minio, workdir):
     site, remote = start(env={}), Remote(minio, workdir)
+    large = [{**one, "properties": {"noise": random.Random(n).randbytes(40_000).hex()}} for n, one in enumerate(events(100))]
+    assert send(site.client, large).status == 200
     site.cli("sinks", "resume")
-    site.assert_captures()
     site.server.settle()
     site.cli("backup", workdir / "backup")
     remote.backup(site.server.data)
     site.cli("project", "create", "copy")
     recover = "engine", "recover", "--project", site.client.name, "--into", "copy", "--yes"
-    site.leave(MARGIN // 2)
+    site.leave(MARGIN + 2 * MIB)
     for source in [workdir / "backup"], remote.args():
         assert REFUSAL in site.cli(*recover, *source, check=1).stderr
     site.assert_captures()

@@ -66,6 +66,7 @@ def test_projects_and_settings_that_differ_are_named(server, workdir):
         ("shop", "artifact_projects.require_checksum", None, "false"),
         ("shop", "artifact_projects.require_key", None, "true"),
         ("shop", "cookieless_projects", None, "on"),
+        ("shop", "cookieless_projects.visitor_day", None, "1"),
         ("shop", "event_retention.days", None, "90"),
         ("shop", "project_limits.events_per_minute", None, "600"),
         ("shop", "project_time_zones.zone", None, "Europe/Berlin"),
