@@ -23,6 +23,7 @@
     X(person_build) \
     X(person_refusals) \
     X(person_search) \
+    X(person_sessions) \
     X(persons) \
     X(pipelines) \
     X(webhooks) \

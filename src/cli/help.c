@@ -95,6 +95,7 @@ static const char *const lines[] = {
     "mutation cancel shop 17",
     "person find shop user-42",
     "person search shop ann@example.com",
+    "person list shop --filters '{\"plan\":\"pro\"}'",
     "person update shop \"$PERSON\" --set '{\"plan\":\"pro\"}'",
     "person merge shop --from \"$OTHER\" --into \"$PERSON\"",
     "person detach shop user-42",

@@ -1,47 +1,68 @@
-/* Searches persons by part of an id, email or name. This runs in ClickHouse, because it reads every
- * profile of the project. */
+/* Searches and lists persons. This runs in ClickHouse, because it reads every profile of the
+ * project. */
 #include "api/reports/analysis.h"
 #include "events/clickhouse/statement.h"
+#include "events/schema/derived.h"
 
-/* A user who has only sent events has no stored person, and is found only by the whole id. */
-// clang-format off
-static const char search_sql[] =
-    "t -> if(lowerUTF8(t) = lowerUTF8(needle), 2, positionCaseInsensitiveUTF8(t, needle) > 0) "
-    "  AS score_of, "
-    "ids AS (SELECT person_id, distinct_id FROM person_distinct_ids UNION ALL "
-    "  (SELECT person_id, distinct_id FROM person_events WHERE distinct_id = needle LIMIT 1)), "
-    "chosen AS (SELECT person_id, max(score) AS best FROM ("
-    "  SELECT person_id, if(toString(person_id) = lower(needle), 2, score_of(distinct_id)) "
-    "  AS score FROM ids UNION ALL SELECT person_id, "
-    "  greatest(score_of(JSONExtractString(properties, 'email')), "
-    "  score_of(JSONExtractString(properties, 'name'))) FROM persons) "
-    "  WHERE score > 0 GROUP BY person_id ORDER BY best DESC, person_id LIMIT wanted), "
-    "named AS (SELECT person_id, any(best) AS place, "
-    "  arraySlice(arraySort(groupUniqArray(distinct_id)), 1, 10) AS distinct_ids "
-    "  FROM ids JOIN chosen USING person_id GROUP BY person_id) "
-    "SELECT person_id, JSONExtractString(properties, 'email') AS email, "
-    "  JSONExtractString(properties, 'name') AS name, is_identified, distinct_ids, "
-    "  if(properties = '', '{}', properties) AS profile "
-    "FROM persons RIGHT JOIN named USING person_id ORDER BY place DESC, email, person_id";
-// clang-format on
+#define CURSOR_DIGITS 39 /* of an Int128 */
 
-static int query_persons(struct call *call, struct err *e)
+SQL_FILE(person_search_sql, "src/api/operations/person_search.sql");
+extern const char analysis_sql[];
+
+/* Runs `statement` with the inputs text and limit, and with `values`. */
+static int run(struct call *call, const char *statement, const struct sql_value *values,
+               struct err *e)
 {
-    struct slice text = slice_trim(call_input(call, "text")->text);
-    struct buf sql = {0};
+    const struct input *given = call_input(call, "text");
+    struct buf text = {0}, limit = {0}, sql = {0};
+    const struct sql_scope shared = {analysis_sql,
+                                     SQL_VALUES({"text", .text = &text}, {"limit", .text = &limit}),
+                                     &derived_from_json};
 
-    if (text.len == 0) {
-        return err_set(e, ERR_INVALID_REQUEST, "text is empty");
-    }
-    buf_printf(&sql, "WITH %lld AS wanted, ", (long long)call_input(call, "limit")->number);
-    statement_put_string(&sql, text);
-    buf_printf(&sql, " AS needle, %s", search_sql);
+    statement_put_string(&text, given->given ? slice_trim(given->text) : SLICE(""));
+    buf_printf(&limit, "%lld", (long long)call_input(call, "limit")->number);
+    sql_expand(&sql, statement, &(struct sql_scope){person_search_sql, values, &shared});
     struct slice kept = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
+    buf_free(&text);
+    buf_free(&limit);
     buf_free(&sql);
     if (kept.ptr == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the query");
     }
     return call_query(call, kept, e);
+}
+
+static int search_persons(struct call *call, struct err *e)
+{
+    if (slice_trim(call_input(call, "text")->text).len == 0) {
+        return err_set(e, ERR_INVALID_REQUEST, "text is empty");
+    }
+    return run(call, "{{search}}", SQL_VALUES({"ids", .sql = "{{stored IDs and the text}}"}), e);
+}
+
+static int list_persons(struct call *call, struct err *e)
+{
+    const struct input *filters = call_input(call, "filters"), *after = call_input(call, "after");
+    struct buf condition = {0}, cursor = {0};
+
+    if (after->given && strspn(after->text.ptr, "0123456789") != after->text.len) {
+        return err_set(e, ERR_INVALID_REQUEST, "after must be a next_after of this list");
+    }
+    int r = filters->given ? filter_put_profile(call, &condition, FILTER_ALL, filters->text, e) : 0;
+    bool filtered = condition.len != 0;
+
+    statement_put_string(&cursor, after->given ? after->text : SLICE(""));
+    if (r == 0) {
+        r = run(call, "{{list}}",
+                SQL_VALUES({"ids", .sql = "{{stored IDs}}"}, {"share", .sql = "1"},
+                           {"after", .text = &cursor},
+                           {"profile condition", .sql = "1", .text = filtered ? &condition : NULL},
+                           {"profile is kept", .sql = filtered ? "{{profile test}}" : "1"}),
+                e);
+    }
+    buf_free(&condition);
+    buf_free(&cursor);
+    return r;
 }
 
 static int put_person(struct call *call, struct slice row, struct err *e)
@@ -77,15 +98,40 @@ static int send_persons(struct call *call, struct err *e)
     return r;
 }
 
-/* In the order of the statement's columns. */
-static const struct field person[] = {
-    FIELD(TEXT, "person_id", "The person's UUID, as in the view person_events"),
-    FIELD(TEXT, "email", "From the profile, or empty"),
-    FIELD(TEXT, "name", "From the profile, or empty"),
-    FIELD(BOOL, "is_identified", "Whether an identify or alias call has named the person"),
-    FIELD(TEXTS, "distinct_ids", "Up to ten; find-person has all"),
-    FIELD(OBJECT, "properties", "The profile"),
-    {0}};
+static int send_page(struct call *call, struct err *e)
+{
+    struct json_iter rows = analysis_rows(call);
+    char cursor[CURSOR_DIGITS + 1];
+    int r = 0;
+
+    analysis_put_delivery(call);
+    jw_array(call->out, "persons");
+    for (struct slice row; r == 0 && json_next_element(&rows, &row);) {
+        if (!json_member_text(row, SLICE("cursor"), cursor, sizeof cursor)) {
+            return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned a row without a cursor");
+        }
+        if (call_page_add_key(call, slice_cstr(cursor))) {
+            r = put_person(call, row, e);
+        }
+    }
+    call_page_end(call);
+    return r;
+}
+
+/* In the order of the statements' columns. */
+// clang-format off
+#define PERSON_FIELDS                                                                       \
+    FIELD(TEXT, "person_id", "The person's UUID, as in the view person_events"),            \
+    FIELD(TEXT, "email", "From the profile, or empty"),                                     \
+    FIELD(TEXT, "name", "From the profile, or empty"),                                      \
+    FIELD(BOOL, "is_identified", "Whether an identify or alias call has named the person"), \
+    FIELD(TEXTS, "distinct_ids", "Up to ten; find-person has all"),                         \
+    FIELD(OBJECT, "properties", "The profile")
+// clang-format on
+
+static const struct field person[] = {PERSON_FIELDS, {0}};
+static const struct field listed_person[] = {
+    PERSON_FIELDS, FIELD(TIME, "last_seen", "The time of the latest event", .nullable = true), {0}};
 
 const struct operation person_search_operations[] = {
     // clang-format off
@@ -100,6 +146,21 @@ const struct operation person_search_operations[] = {
                                  .fallback = "20")),
      .output = FIELDS(FIELD(OBJECTS, "persons", "Exact matches first", .members = person),
                       DELIVERY_FIELD),
-     .prepare = query_persons, .reply = send_persons},
+     .prepare = search_persons, .reply = send_persons},
+    {.id = "list-persons", .summary = "List persons, the most recently active first",
+     .method = HTTP_POST, .path = PROJECT_PATH "/persons/list", .status = 200,
+     .command = "person list",
+     .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ, .effect = EFFECT_READ,
+     .input = FIELDS(FIELD(OBJECT, "filters", "Profile values, as in {\"plan\":\"pro\"}. "
+                           FILTER_FORMS, .optional = true),
+                     FIELD(TEXT, "text", "Part of a distinct ID, email or name; exact matches come "
+                           "first", .max = ANALYSIS_TEXT_BYTES, .optional = true),
+                     FIELD(INT, "limit", "Maximum number of persons", .min = 1, .max = 1000,
+                           .fallback = "20"),
+                     FIELD(TEXT, "after", "The previous response's next_after",
+                           .max = CURSOR_DIGITS, .optional = true)),
+     .output = FIELDS(FIELD(OBJECTS, "persons", "One page", .members = listed_person),
+                      DELIVERY_FIELD, NEXT_AFTER_FIELD(TEXT)),
+     .prepare = list_persons, .reply = send_page},
     // clang-format on
     {0}};

@@ -24,17 +24,21 @@ const flatten = (row) =>
     ),
   );
 
-/** @param {string} name Of the file. @param {Json[]} rows @param {string} [label] */
+/**
+ * @param {string} name Of the file.
+ * @param {Json[] | (() => Promise<Json[]>)} rows Or a function that loads them on the click.
+ * @param {string} [label]
+ */
 export function csvButton(name, rows, label = 'CSV') {
   /** @param {HTMLElement} target */
-  function save(target) {
+  async function save(target) {
     const file = [
       target.closest('article')?.dataset.report ?? routeParams().get('saved'),
       `${name}.csv`,
     ]
       .filter(Boolean)
       .join(' - ');
-    const flat = rows.map(flatten);
+    const flat = (Array.isArray(rows) ? rows : await rows()).map(flatten);
     const columns = [...new Set(flat.flatMap(Object.keys))];
     const lines = [columns, ...flat.map((row) => columns.map((column) => row[column]))];
     download(
@@ -45,7 +49,7 @@ export function csvButton(name, rows, label = 'CSV') {
     );
   }
   return (
-    rows.length > 0 &&
+    (!Array.isArray(rows) || rows.length > 0) &&
     Object.assign(button(label, save, 'switch csv'), { ariaLabel: `Download ${name} CSV` })
   );
 }

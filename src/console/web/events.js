@@ -10,23 +10,17 @@ import {
   form,
   jsonBlock,
   link,
-  preview,
   time,
   toast,
 } from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { h } from './dom.js';
+import { EVENT_FIELDS, EVENT_NAME, interaction, isView, ownText } from './event_text.js';
 import { asText, capitalize } from './format.js';
 import { PAGE_ROWS, pagedTable } from './live.js';
 import { withParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
-
-const LABEL = "if(event = '', type, event)";
-/** The columns that nameCell and detailCell need. */
-export const EVENT_FIELDS = `toString(event_id) AS id, uuid, ${LABEL} AS name, timestamp, leftUTF8(properties, 300) AS excerpt,
-  leftUTF8(coalesce(nullIf(JSONExtractString(properties, '$current_url'), ''), nullIf(JSONExtractString(properties, '$pathname'), ''),
-    nullIf(JSONExtractString(context, 'page', 'url'), ''), if(type = 'page', JSONExtractString(properties, 'url'), '')), 300) AS url`;
 
 /** @param {string} project @param {string} id A distinct id or a person's UUID. */
 export const personRoute = (project, id) => withParams(`projects/${project}/persons`, { id });
@@ -102,15 +96,29 @@ export async function showEvent(project, uuid) {
   );
 }
 
-/** @param {string} project @param {Json} row */
-export const nameCell = (project, { name, uuid }) =>
-  can('events:read') ? button(name, () => showEvent(project, uuid), 'link') : name;
+/** @param {string} project @param {Json} row @param {string} label */
+export const eventButton = (project, { uuid }, label) =>
+  can('events:read') ? button(label, () => showEvent(project, uuid), 'link') : label;
 
 /** @param {Json} row */
-export const detailCell = ({ url, excerpt }) =>
-  url
-    ? h('span', { class: 'preview', title: url }, url.replace(/^https?:\/\//, ''))
-    : preview(excerpt);
+function detailCell(row) {
+  const place = row.url.replace(/^https?:\/\//, '') || row.path;
+  const text = (isView(row) && place) || interaction(row) || ownText(row) || place;
+  return h('span', { class: 'preview', title: text }, text);
+}
+
+/**
+ * The listed events with all their properties, in the same order.
+ * @param {AbortSignal} signal @param {string} project @param {Json[]} rows @returns {Promise<Json[]>}
+ */
+export async function wholeEvents(signal, project, rows) {
+  const keys = rows.map((row) => `(${quote(row.received_at)}, ${quote(row.uuid)})`);
+  const sql = `SELECT toString(event_id) AS id, uuid, ${EVENT_NAME} AS name, timestamp, received_at,
+      distinct_id, session_id, properties, context
+    FROM events WHERE (received_at, uuid) IN (${keys})
+    ORDER BY indexOf([${rows.map((row) => quote(row.id))}], id)`;
+  return (await runSql(project, sql, signal)).data;
+}
 
 /**
  * Finds the page's keys first, so that only its own properties are read.
@@ -120,10 +128,10 @@ function latestSql(search, before) {
   const conditions = [
     before ? `event_id < ${quote(before)}` : '1',
     search
-      ? `(positionCaseInsensitiveUTF8(${LABEL}, ${quote(search)}) OR distinct_id = ${quote(search)})`
+      ? `(positionCaseInsensitiveUTF8(${EVENT_NAME}, ${quote(search)}) OR distinct_id = ${quote(search)})`
       : '1',
   ];
-  return `SELECT ${EVENT_FIELDS}, distinct_id, received_at
+  return `SELECT ${EVENT_FIELDS}
     FROM events WHERE (received_at, uuid) IN (
       SELECT received_at, uuid FROM events WHERE ${conditions.join(' AND ')}
       ORDER BY event_id DESC LIMIT ${PAGE_ROWS + 1})
@@ -142,7 +150,7 @@ export function eventsTab(signal, { id }) {
       };
     },
     columns: [
-      ['Event', (row) => nameCell(id, row)],
+      ['Event', (row) => eventButton(id, row, row.name)],
       [
         'User',
         (row) =>
@@ -152,6 +160,7 @@ export function eventsTab(signal, { id }) {
       ['Happened', (row) => time(row.timestamp), 'number'],
       ['Received', (row) => time(row.received_at), 'number'],
     ],
+    forDownload: (rows) => wholeEvents(signal, id, rows),
     whenEmpty: () =>
       search
         ? empty('No matching events', 'Search for part of an event name, or a whole user ID.')

@@ -90,15 +90,27 @@ export function pager(page, more, go) {
 }
 
 /**
- * A table that holds one page at a time.
- * @param {AbortSignal} signal
- * @param {object} list
- * @param {(cursor: any, signal: AbortSignal) => Promise<{ rows: Json[], next?: unknown }>} list.load
- * @param {import('./components.js').Column[]} list.columns
- * @param {() => import('./dom.js').Child} list.whenEmpty
- * @param {number} [list.refreshMs]
+ * @typedef {object} Paged
+ * @property {(cursor: any, signal: AbortSignal) => Promise<{ rows: Json[], next?: unknown }>} load
+ * @property {() => import('./dom.js').Child} whenEmpty
+ * @property {(rows: Json[]) => Promise<Json[]>} [forDownload] Loads what the shown rows lack.
+ * @property {number} [refreshMs]
  */
-export function pagedTable(signal, { load, columns, whenEmpty, refreshMs }) {
+
+/** Objects and lists become JSON, each in one cell. @param {Json} row */
+const withJsonCells = (row) =>
+  Object.fromEntries(
+    Object.entries(row).map(([name, value]) => [
+      name,
+      value && typeof value === 'object' ? JSON.stringify(value) : value,
+    ]),
+  );
+
+/**
+ * A list that holds one page at a time.
+ * @param {AbortSignal} signal @param {Paged & { render: (rows: Json[]) => Element }} list
+ */
+export function pagedList(signal, { load, render, whenEmpty, forDownload, refreshMs }) {
   /** @type {unknown[]} */
   const cursors = [undefined];
   let page = 0;
@@ -108,20 +120,14 @@ export function pagedTable(signal, { load, columns, whenEmpty, refreshMs }) {
       let result = await load(cursors[page], current);
       while (result.rows.length === 0 && page > 0) result = await load(cursors[--page], current);
       cursors[page + 1] = result.next;
-      const flat = result.rows.map((row) =>
-        Object.fromEntries(
-          Object.entries(row).map(([name, value]) => [
-            name,
-            value && typeof value === 'object' ? JSON.stringify(value) : value,
-          ]),
-        ),
-      );
+      const flat = async () =>
+        ((await forDownload?.(result.rows)) ?? result.rows).map(withJsonCells);
       const csv = div(
         'row end',
         csvButton(`${routePath().split('/').pop()} page ${page + 1}`, flat),
       );
       return result.rows.length
-        ? [table(columns, result.rows), csv, pager(page, result.next != null, go)]
+        ? [render(result.rows), csv, pager(page, result.next != null, go)]
         : whenEmpty();
     },
     refreshMs,
@@ -140,6 +146,10 @@ export function pagedTable(signal, { load, columns, whenEmpty, refreshMs }) {
 
   return Object.assign(region, { restart });
 }
+
+/** @param {AbortSignal} signal @param {Paged & { columns: import('./components.js').Column[] }} list */
+export const pagedTable = (signal, { columns, ...list }) =>
+  pagedList(signal, { ...list, render: (rows) => table(columns, rows) });
 
 /** One page of a list that the API returns whole. @param {Json[]} rows @param {number} [start] */
 export const pageOf = (rows, start = 0) => ({

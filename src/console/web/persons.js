@@ -1,5 +1,5 @@
-// The search for persons, and one person's profile, ids and timeline.
-import { api, apiExact, can, projectPath, runSql } from './api.js';
+// The list of persons, and one person's page.
+import { apiExact, can, projectPath, runSql } from './api.js';
 import {
   badge,
   button,
@@ -13,12 +13,15 @@ import {
   stats,
   time,
 } from './components.js';
-import { div, h } from './dom.js';
+import { div, h, replace } from './dom.js';
 import { erasePerson, erasureList, erasureReport } from './erasure.js';
-import { EVENT_FIELDS, detailCell, nameCell, personRoute } from './events.js';
+import { SDK_PROPERTY } from './event_text.js';
+import { personRoute } from './events.js';
+import { askFilter, filterAddition, filterChips, filterObject, filtersIn } from './filters.js';
 import { asText, count, localTime, number } from './format.js';
 import { PAGE_ROWS, live, pagedTable } from './live.js';
 import { routeParams, setParams } from './route.js';
+import { timeline } from './timeline.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -39,47 +42,33 @@ const displayName = ({
 const kindBadge = ({ is_identified: identified }) =>
   identified ? badge('Identified', 'good') : badge('Anonymous');
 
-/** The persons of the latest events. Only their profiles are joined, because all of them may not fit in memory. */
-const LATEST_SQL = `WITH (SELECT groupArray((person_id, ids, latest)) FROM (
-    SELECT person_id, groupUniqArray(3)(distinct_id) AS ids, max(timestamp) AS latest
-    FROM (SELECT person_id, distinct_id, timestamp FROM person_events ORDER BY timestamp DESC LIMIT 2000)
-    GROUP BY person_id ORDER BY latest DESC LIMIT ${PAGE_ROWS})) AS recent
-  SELECT toString(id) AS person_id, is_identified, distinct_ids, last_seen, profile
-  FROM (SELECT one.1 AS id, one.2 AS distinct_ids, one.3 AS last_seen FROM (SELECT arrayJoin(recent) AS one)) AS seen
-  LEFT JOIN (SELECT person_id AS id, is_identified, properties AS profile FROM persons
-             WHERE person_id IN (SELECT tupleElement(arrayJoin(recent), 1))) AS known USING id
-  ORDER BY last_seen DESC`;
-
-/** @param {string} project @param {string} text @param {AbortSignal} signal @returns {Promise<Json[]>} */
-async function findPersons(project, text, signal) {
-  if (text)
-    return (
-      await api(`${projectPath(project)}/persons/search`, {
-        query: { text, limit: PAGE_ROWS },
-        signal,
-      })
-    ).persons;
-  const { data } = await runSql(project, LATEST_SQL, signal);
-  return data.map((/** @type {Json} */ row) => ({
-    ...row,
-    properties: JSON.parse(row.profile || '{}'),
-  }));
-}
-
 /** @param {AbortSignal} signal @param {string} project */
 function search(signal, project) {
   const text = () => routeParams().get('search') ?? '';
+  const filters = () => filtersIn(routeParams(), 'person');
   const list = pagedTable(signal, {
-    load: async (_cursor, current) => ({ rows: await findPersons(project, text(), current) }),
+    async load(after, current) {
+      const body = { text: text(), filters: filterObject(filters()), limit: PAGE_ROWS, after };
+      const page = await apiExact(`${projectPath(project)}/persons/list`, {
+        method: 'POST',
+        body,
+        signal: current,
+      });
+      return { rows: page.persons, next: page.next_after };
+    },
     columns: [
-      ['Person', (row) => link(displayName(row), personRoute(project, row.person_id))],
-      ['Email', (row) => row.email || textOf(row.properties?.email)],
+      ['Person', (row) => link(displayName(row), personRoute(project, row.distinct_ids[0]))],
+      ['Email', (row) => row.email || textOf(row.properties.$email)],
       ['IDs', (row) => preview(row.distinct_ids.join(', ')), 'wide'],
       ['Kind', kindBadge],
+      ['Last seen', (row) => time(row.last_seen), 'number'],
     ],
     whenEmpty: () =>
-      text()
-        ? empty('No matching persons', 'Search for part of an ID, an email address or a name.')
+      text() || filters().length
+        ? empty(
+            'No matching persons',
+            'Search for part of an ID, an email address or a name, or remove a filter.',
+          )
         : empty('No persons yet', 'They appear with their first event.'),
     refreshMs: IDLE_MS,
   });
@@ -89,17 +78,56 @@ function search(signal, project) {
     placeholder: 'ID, email or name',
     value: text(),
   });
-  const submit = () => {
-    setParams({ search: input.value.trim() });
+  const chips = div('row', filterChips(filters(), new Map(), update));
+  /** @type {import('./analysis.js').Update} */
+  function update(changes) {
+    setParams(changes);
+    replace(chips, filterChips(filters(), new Map(), update));
     list.restart();
-  };
+  }
+  const addFilter = () =>
+    askFilter(
+      signal,
+      project,
+      { title: 'Filter by a profile value', labels: new Map(), profiles: true },
+      (filter) => update(filterAddition(routeParams(), filter)),
+    );
+  const submit = () => update({ search: input.value.trim() });
   return card(
     {
       title: 'Persons',
-      note: `The ${PAGE_ROWS} most recently active, or the best matches`,
+      note: 'The most recently active first',
       actions: form('row', submit, input, h('button', {}, 'Search')),
     },
+    div('row padded', button('Add filter', addFilter), chips),
     list,
+  );
+}
+
+/** The application's own properties come first, and those that SDKs add are folded. @param {Json} properties */
+function profileCard(properties) {
+  const names = Object.keys(properties)
+    .filter((name) => properties[name] !== null)
+    .sort((a, b) => a.localeCompare(b));
+  const own = names.filter((name) => !SDK_PROPERTY.test(name));
+  const added = names.filter((name) => SDK_PROPERTY.test(name));
+  /** @param {string[]} some */
+  const list = (some) =>
+    facts(Object.fromEntries(some.map((name) => [name, asText(properties[name]) || '""'])));
+  return card(
+    { title: 'Profile' },
+    div(
+      'stack padded',
+      names.length === 0 && div('muted', 'No properties have been set.'),
+      list(own),
+      added.length > 0 &&
+        h(
+          'details',
+          { open: own.length === 0 },
+          h('summary', {}, `Set by the SDK (${added.length})`),
+          list(added),
+        ),
+    ),
   );
 }
 
@@ -133,34 +161,6 @@ const activity = (signal, project, person) =>
     IDLE_MS,
   );
 
-/** @param {AbortSignal} signal @param {string} project @param {string} person */
-const timeline = (signal, project, person) =>
-  pagedTable(signal, {
-    async load(last, current) {
-      const older = last
-        ? 'AND (timestamp, event_id) < (toDateTime64({at:String}, 6), {id:UInt64})'
-        : '';
-      const { data } = await runSql(
-        project,
-        `SELECT ${EVENT_FIELDS} FROM person_events
-      WHERE person_id = {person:UUID} ${older} ORDER BY timestamp DESC, event_id DESC LIMIT ${PAGE_ROWS + 1}`,
-        current,
-        { person, ...(last && { at: last.timestamp, id: last.id }) },
-      );
-      return {
-        rows: data.slice(0, PAGE_ROWS),
-        next: data.length > PAGE_ROWS ? data[PAGE_ROWS - 1] : null,
-      };
-    },
-    columns: [
-      ['Event', (row) => nameCell(project, row)],
-      ['Details', detailCell, 'wide'],
-      ['Time', (row) => localTime(row.timestamp), 'number'],
-    ],
-    whenEmpty: () => empty('No events', 'None of this person’s events has been delivered.'),
-    refreshMs: IDLE_MS,
-  });
-
 /** @param {AbortSignal} signal @param {string} project @param {string} id A distinct id or a person's UUID. */
 async function personPage(signal, project, id) {
   const person = await apiExact(`${projectPath(project)}/persons`, {
@@ -179,12 +179,6 @@ async function personPage(signal, project, id) {
     );
   }
   const { person_id: uuid, distinct_ids: ids, properties } = person;
-  // The user's own properties come before those that SDKs add.
-  const profile = Object.entries(properties)
-    .filter(([, value]) => value !== null)
-    .sort(
-      ([a], [b]) => Number(a.startsWith('$')) - Number(b.startsWith('$')) || a.localeCompare(b),
-    );
   return [
     div(
       'toolbar',
@@ -198,6 +192,7 @@ async function personPage(signal, project, id) {
       card({ title: 'Timeline' }, timeline(signal, project, uuid)),
       div(
         'stack',
+        profileCard(properties),
         card(
           {
             title: 'IDs',
@@ -211,17 +206,6 @@ async function personPage(signal, project, id) {
                 .slice(0, IDS_SHOWN)
                 .map((/** @type {string} */ each) => div('', code(each))),
             }),
-          ),
-        ),
-        card(
-          { title: 'Profile' },
-          div(
-            'padded',
-            profile.length === 0
-              ? div('muted', 'No properties have been set.')
-              : facts(
-                  Object.fromEntries(profile.map(([name, value]) => [name, asText(value) || '""'])),
-                ),
           ),
         ),
       ),

@@ -1,0 +1,21 @@
+-- The definition of the view `sessions` (derived.sql), applied to one person's events. A filter on the view itself
+-- would first build every session of the project.
+
+-- A day on either side completes the sessions at the ends of the period.
+-- name: events
+(SELECT * FROM person_events
+  WHERE person_id = toUUID({{person}}) AND timestamp BETWEEN addDays({{since}}, -1) AND addDays({{until}}, 1))
+
+-- name: since
+parseDateTime64BestEffort({{from}}, 6, 'UTC')
+-- name: until
+parseDateTime64BestEffort({{to}}, 6, 'UTC')
+
+-- name: sessions of the person
+WITH t -> concat(replaceOne(toString(t), ' ', 'T'), 'Z') AS rfc3339
+SELECT session_id, rfc3339(started_at) AS first_time, rfc3339(ended_at) AS last_time, event_count,
+  referring_domain, utm_source, utm_medium, utm_campaign, browser, os
+FROM ({{sessions}})
+WHERE ended_at >= {{since}} AND started_at <= {{until}}
+ORDER BY started_at DESC, session_id
+LIMIT {{limit}}

@@ -1,0 +1,73 @@
+// The persons behind a number of a trend, a funnel or a retention table.
+import { isShared, report } from './api.js';
+import { button, failure, link, loading, table } from './components.js';
+import { csvButton } from './csv.js';
+import { div, replace } from './dom.js';
+import { personRoute } from './events.js';
+import { count, number } from './format.js';
+
+/** @typedef {import('./api.js').Json} Json */
+/** @typedef {import('./explore.js').Catalog} Catalog */
+
+const SHOWN_MAX = 100;
+const CSV_MAX = 10000;
+
+/** @param {Json} result */
+function summary({ persons, persons_total: total, sample_share: share }) {
+  const limit = total * share > CSV_MAX ? `the first ${number(CSV_MAX)}` : 'all';
+  if (share < 1) {
+    return `A sample: ${number(persons.length)} of about ${count(total, 'person')}. The CSV has ${limit} of the sampled persons. For everyone, choose “Count exactly” in the report.`;
+  }
+  if (persons.length === total) return count(total, 'person');
+  return `The first ${number(persons.length)} of ${count(total, 'person')}. The CSV has ${limit}.`;
+}
+
+/**
+ * Loads in the background, until `signal` ends it.
+ * @param {Pick<Catalog, 'signal' | 'project'>} catalog @param {string} kind
+ * @param {Json} request The report's request, with the fields that select one of its numbers.
+ */
+export function personList({ signal, project }, kind, request) {
+  const region = div('stack person-list');
+  const listing = {
+    ...request,
+    value: request.value ?? undefined,
+    list_dropped: undefined,
+    list_persons: true,
+  };
+  /** @param {number} limit */
+  const load = (limit) => report(project, kind, { ...listing, persons_limit: limit }, signal);
+  /** @type {import('./components.js').Column[]} */
+  const columns = [
+    ['Person', (row) => link(row.name || row.distinct_id, personRoute(project, row.distinct_id))],
+    ['Email', (row) => row.email],
+  ];
+  async function show() {
+    replace(region, loading());
+    try {
+      const result = await load(SHOWN_MAX);
+      const found = result.persons.length > 0;
+      const file = `${kind} persons${result.sample_share < 1 ? ' sample' : ''}`;
+      replace(
+        region,
+        div(
+          'toolbar',
+          div('muted', summary(result)),
+          found && csvButton(file, async () => (await load(CSV_MAX)).persons),
+        ),
+        found && table(columns, result.persons),
+      );
+    } catch (error) {
+      replace(region, failure(error, show));
+    }
+  }
+  show();
+  return region;
+}
+
+/**
+ * A number that opens its persons. It stays text if there are none, and for viewers.
+ * @param {string} text @param {number} persons @param {() => unknown} open
+ */
+export const personsButton = (text, persons, open) =>
+  persons > 0 && !isShared ? button(text, open, 'link persons') : text;
