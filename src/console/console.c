@@ -15,6 +15,7 @@
     X(dom, js) \
     X(drafts, js) \
     X(erasure, js) \
+    X(event_text, js) \
     X(events, js) \
     X(exclusions, js) \
     X(explore, js) \
@@ -40,6 +41,7 @@
     X(quarantine, js) \
     X(query, js) \
     X(rejected, js) \
+    X(report_persons, js) \
     X(result, js) \
     X(retention, js) \
     X(route, js) \
@@ -47,6 +49,7 @@
     X(saved_reports, js) \
     X(setup, js) \
     X(shared, js) \
+    X(timeline, js) \
     X(traffic, js) \
     X(trends, js)
 

@@ -3,21 +3,21 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MARKUP, audit, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, until } from './fixture.mjs';
 
-const WEEK = 'from=2025-03-24&to=2025-03-30'; // Berlin changes to summer time on its last day
+export const WEEK = 'from=2025-03-24&to=2025-03-30'; // Berlin changes to summer time on its last day
 
-const event = (name, user, time, properties = {}) =>
+export const event = (name, user, time, properties = {}) =>
   ({ event: name, distinct_id: user, timestamp: `2025-03-${time}:00Z`, properties });
-const view = (user, time, path, properties) => event('$pageview', user, time, {
+export const view = (user, time, path, properties) => event('$pageview', user, time, {
   $pathname: path, $current_url: `https://example.com${path}`, $session_id: `${user} ${time}`, $referring_domain: '$direct',
   ...properties,
 });
-const shows = (locator, expected) => until(expected.join(), async () => {
+export const shows = (locator, expected) => until(expected.join(), async () => {
   assert.deepEqual(await locator.allTextContents(), expected);
   return true;
 });
 const metrics = (...expected) => shows(page.locator('.metrics .value'), expected);
-const choose = (label, value) => page.getByRole('combobox', { name: label }).selectOption(value);
-async function addFilter(opener, property, condition, ...values) {
+export const choose = (label, value) => page.getByRole('combobox', { name: label }).selectOption(value);
+export async function addFilter(opener, property, condition, ...values) {
   await click(opener);
   if (property.profile) {
     await choose('Property', 'Profile value…');
@@ -29,7 +29,7 @@ async function addFilter(opener, property, condition, ...values) {
 }
 const visitors = (expected) => shows(page.locator('.metrics .value').first(), [expected]);
 const cells = (title) => page.locator('section', { has: page.getByRole('heading', { name: title, exact: true }) }).locator('td');
-const follow = (name) => page.getByRole('link', { name, exact: true }).first().click();
+export const follow = (name) => page.getByRole('link', { name, exact: true }).first().click();
 
 export function analyticsTests() {
   test('traffic is counted by person and time zone, and filtered by a click', async () => {
@@ -179,10 +179,10 @@ export function analyticsTests() {
     await choose('Break down by', 'Profile value…');
     await page.getByLabel('Name in the profile').fill('plan');
     await click('Apply');
-    await shows(rows.locator('td'), ['pro', '1', '2', '40', '20']);
+    await shows(rows.locator('td'), ['pro', '40', '1', '2', '20']);
     await choose('Of property', 'price');
     await choose('Break down by', 'Channel of the session');
-    await shows(rows.locator('td'), ['Search', '1', '2', '49.9', '49.9']);
+    await shows(rows.locator('td'), ['Search', '49.9', '1', '2', '49.9']);
     await see('not numbers: 1 value of price');
 
     await open(`projects/blog/funnels?step=$pageview&step=purchase&step=$pageview&${WEEK}`);
@@ -229,6 +229,7 @@ export function analyticsTests() {
     await page.goto(`${url}/funnels?step=$pageview&step=$pageview&${WEEK}`);
     await choose('Break down by', 'Page');
     await see('1 dropped off (50%)');
+    assert.equal(await page.locator('button.persons').count(), 0);
     page.off('request', record);
     for (const [target, { authorization, ...others }] of await Promise.all(requests)) {
       if (target.includes('/api/')) assert.deepEqual([authorization, others.cookie, others['x-tallyman-csrf']], [`Bearer ${key}`, undefined, undefined]);
@@ -272,7 +273,7 @@ export function analyticsTests() {
     await see('{"seats":3}');
     await shows(page.locator('.stats .value').first(), ['28']);
     await click('Next');
-    await shows(rows.locator('td:first-child'), ['signup', '$identify', '$pageview']);
+    await shows(page.locator('.session button'), ['signup', 'Identified as ann', 'Viewed /']);
     await audit('person');
   });
 

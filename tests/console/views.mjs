@@ -8,6 +8,7 @@ import { analyticsTests } from './analytics.mjs';
 import {
   MARKUP, audit, browser, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, until, work,
 } from './fixture.mjs';
+import { peopleTests } from './people.mjs';
 
 const LARGE = '9007199254740993';
 let token;
@@ -172,6 +173,7 @@ test('queries give tables, charts, downloads and errors', async () => {
 });
 
 analyticsTests();
+peopleTests();
 
 test('the history shows new events, filters them and gives the signed head', async () => {
   const append = (stream, keys) => post('/v1/events', { source: 'crm', batch_id: keys[0],

@@ -1,9 +1,9 @@
 // What traffic, trends, funnels and retention share: the toolbar, the request and the notes around the result.
 import { can, canSave, isShared, report } from './api.js';
-import { button, empty, failure, link, loading, named } from './components.js';
+import { button, empty, failure, link, loading, named, notice, prose } from './components.js';
 import { div, h, replace } from './dom.js';
 import { askFilter, filterAddition, filterChips, filterFields, filtersIn } from './filters.js';
-import { count } from './format.js';
+import { capitalize, count } from './format.js';
 import { period, periodPicker } from './period.js';
 import { routeParams, setParams, withParams } from './route.js';
 import { saveReport } from './saved.js';
@@ -77,6 +77,15 @@ const footLinks = (project, { sql }) =>
     can('project:manage') && link('Exclusions and page groups', `projects/${project}/setup`),
     sql && link('Open as SQL', withParams(`query/${project}`, { sql })),
   );
+
+/**
+ * The server's advice on a result that looks wrong. Viewers cannot act on it.
+ * @param {Json} result @param {Element[]} [details]
+ */
+export function hintNote({ hint }, details = []) {
+  if (!hint) return null;
+  return isShared ? div('', details) : notice(prose(`${capitalize(hint)}.`), details);
+}
 
 /** @param {Json} result @param {Update} [update] */
 export const sampleNote = ({ sample_share: share }, update) =>

@@ -7,6 +7,7 @@ import { compact, intervalLabel, number } from './format.js';
  * @property {string} name
  * @property {number[]} values NaN leaves a gap.
  * @property {string[]} [labels] Its own dates, which make it the dashed line of an earlier period.
+ * @property {(at: number) => unknown} [select] Called with the index of a clicked point.
  */
 
 export const SERIES_MAX = 8;
@@ -77,6 +78,15 @@ function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) 
         }),
     );
   });
+  /** Selects the line that is nearest to a click in a column. @param {number} at @param {MouseEvent} event */
+  function selectPoint(at, { currentTarget, clientY }) {
+    const { top, height } = /** @type {Element} */ (currentTarget).getBoundingClientRect();
+    /** @param {Series} line */
+    const distance = ({ values }) => Math.abs(y(values[at]) - (100 * (clientY - top)) / height);
+    const drawn = series.filter(({ values }) => Number.isFinite(values[at]));
+    document.querySelector('.tooltip')?.remove();
+    drawn.sort((a, b) => distance(a) - distance(b))[0]?.select?.(at);
+  }
   const columns = xs.map((x, at) => {
     const left = at ? (xs[at - 1] + x) / 2 : 0;
     const right = at + 1 < xs.length ? (xs[at + 1] + x) / 2 : 100;
@@ -89,6 +99,8 @@ function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) 
       x: left,
       width: right - left,
       height: 100,
+      class: rows.length > 0 && series[0].select && 'selectable',
+      onclick: series[0].select && ((event) => selectPoint(at, event)),
       'data-tip': JSON.stringify([labels[at], rows]),
     });
   });

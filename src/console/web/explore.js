@@ -1,8 +1,8 @@
 // What trends, funnels and retention share: the catalog of events and properties, and breakdowns.
-import { analysis, noEventsYet } from './analysis.js';
+import { analysis, hintNote, noEventsYet } from './analysis.js';
 import { api, isShared, projectPath, report } from './api.js';
 import { SERIES_MAX, groupBy } from './chart.js';
-import { field, named, select } from './components.js';
+import { button, field, named, select } from './components.js';
 import { ask } from './dialog.js';
 import { div } from './dom.js';
 import { profileLabel, profileNameField, valueLabel } from './filters.js';
@@ -22,6 +22,8 @@ import { intervalOf } from './period.js';
  * @property {(name: string) => Promise<Json[]>} suggest
  */
 
+/** The most values of a breakdown that the server returns. */
+export const VALUES_MAX = 100;
 const CATALOG_DAYS = 90;
 /** The properties that reports:read may use. */
 const SHARED_LABELS = new Map(
@@ -43,6 +45,9 @@ const SHARED_LABELS = new Map(
 export const SESSION_LABELS = new Map([
   ['$session_channel', 'Channel of the session'],
   ['$session_referrer', 'Referrer of the session'],
+  ['$session_campaign', 'Campaign of the session'],
+  ['$session_source', 'Source of the session'],
+  ['$session_medium', 'Medium of the session'],
 ]);
 
 /** A shared link cannot read the catalog, so it takes its names from the traffic report. @param {AbortSignal} signal @param {string} project @returns {Promise<Catalog>} */
@@ -167,14 +172,11 @@ function breakdownChoice({ signal, project, labels }, params, update) {
 export const builder = (catalog, params, update, ...fields) =>
   div('card builder', ...fields, breakdownChoice(catalog, params, update));
 
-const limitOf = (/** @type {URLSearchParams} */ params) =>
-  Number(params.get('limit') ?? SERIES_MAX);
-
-/** @param {URLSearchParams} params */
-export const common = (params) => ({
+/** @param {URLSearchParams} params @param {number} [limit] Unless the URL has one. */
+export const common = (params, limit = SERIES_MAX) => ({
   breakdown: params.get('breakdown') ?? undefined,
   person_breakdown: params.get('profile') ?? undefined,
-  limit: limitOf(params),
+  limit: Number(params.get('limit') ?? limit),
 });
 
 /** @param {string | null} value @param {string} whole @param {URLSearchParams} params */
@@ -186,10 +188,24 @@ export const groupName = (value, whole, params) =>
 /** @param {Json[]} rows @returns {[string | null, Json[]][]} */
 export const groups = (rows) => groupBy(rows, ({ value }) => value);
 
-/** @param {Json} result @param {URLSearchParams} params */
-export const omitted = ({ breakdown_values: total }, params) =>
-  total > limitOf(params) &&
-  div('muted', `Showing the ${limitOf(params)} largest of ${count(total, 'value')}.`);
+/** Says so if the breakdown is cut. @param {Json} result @param {Json} request @param {Update} [update] */
+export const omitted = (
+  { breakdown_values: total },
+  { limit, rank_by: measure = 'persons' },
+  update,
+) =>
+  total > limit &&
+  div(
+    'muted',
+    `Showing the ${limit} largest of ${count(total, 'value')}, by ${measure}. `,
+    update &&
+      limit < VALUES_MAX &&
+      button('Show more', () => update({ limit: String(VALUES_MAX) }), 'link'),
+  );
+
+/** A dialog's title, with the breakdown's value. @param {string} title @param {string | null} value @param {URLSearchParams} params */
+export const titleFor = (title, value, params) =>
+  value === null ? title : `${title} · ${groupName(value, '', params)}`;
 
 /** Explains an empty result whose link names events that the catalog lacks. @param {Catalog} catalog @param {URLSearchParams} params */
 const unknownEvents = ({ names }, params) =>
@@ -211,10 +227,11 @@ export const withCatalog =
     return analysis(signal, id, {
       ...view,
       filters: { labels: catalog.labels, suggest: catalog.suggest, note: view.filterNote },
-      render: (result, params, ...rest) =>
+      render: (result, params, update, request) =>
         [
-          result.hint && unknownEvents(catalog, params),
-          view.render(result, params, ...rest),
+          hintNote(result, unknownEvents(catalog, params)),
+          view.render(result, params, update, request),
+          omitted(result, request, update),
         ].flat(),
     });
   };

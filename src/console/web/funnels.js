@@ -1,12 +1,10 @@
 // The funnel report and the editor of its steps.
 import { nothingFound } from './analysis.js';
-import { isShared, report } from './api.js';
 import { bar } from './chart.js';
-import { button, card, link, named } from './components.js';
+import { button, card, named } from './components.js';
 import { csvButton } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
-import { personRoute } from './events.js';
 import {
   builder,
   choice,
@@ -14,7 +12,7 @@ import {
   groupName,
   groups,
   nameChoice,
-  omitted,
+  titleFor,
   withCatalog,
 } from './explore.js';
 import {
@@ -27,13 +25,13 @@ import {
   filtersIn,
 } from './filters.js';
 import { count, isFromSdk, number, percent, seconds } from './format.js';
+import { personList, personsButton } from './report_persons.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
 /** @typedef {import('./analysis.js').Update} Update */
 
 const STEPS_MAX = 10;
-const DROPPED_MAX = 100;
 const WINDOWS = {
   3600: '1 hour',
   86400: '1 day',
@@ -99,41 +97,22 @@ function stepEditor({ signal, project, names, labels, suggest }, params, update,
   );
 }
 
-/** @param {Catalog} catalog @param {Json} request @param {Json} row */
-async function showDropped({ signal, project }, request, { value, step }) {
-  const { steps } = await report(
-    project,
-    'funnel',
-    { ...request, list_dropped: true, limit: DROPPED_MAX },
-    signal,
-  );
-  /** @type {{ dropped: number, dropped_ids: string[] }} */
-  const { dropped, dropped_ids: ids } = steps.find(
-    (/** @type {Json} */ row) => row.value === value && row.step === step,
-  ) ?? { dropped: 0, dropped_ids: [] };
-  showDetails(
-    `Dropped off before step ${step}`,
-    [
-      div('muted', `${ids.length < dropped ? `${ids.length} of ` : ''}${count(dropped, 'person')}`),
-      h(
-        'ul',
-        { class: 'ids' },
-        ids.map((id) => h('li', {}, link(id, personRoute(project, id)))),
-      ),
-    ],
-    csvButton(
-      `dropped persons ${value ?? ''}`.trim(),
-      ids.map((id) => ({ distinct_id: id })),
-    ),
-  );
-}
-
 /** @param {Catalog} catalog @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
 function funnel(catalog, [value, steps], params, request) {
   const entered = steps[0].persons;
   const converted = steps[steps.length - 1].persons;
   const note = `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, 'person')}`;
   const actions = csvButton(`funnel ${groupName(value, '', params)}`.trim(), steps);
+  /** @param {Json} row @param {boolean} dropped */
+  const showPersons = ({ step, event }, dropped) =>
+    showDetails(
+      titleFor(
+        `${dropped ? 'Dropped off before' : 'Reached'} step ${step}: ${event}`,
+        value,
+        params,
+      ),
+      personList(catalog, 'funnel', { ...request, value, step, dropped }),
+    );
   return card(
     { title: groupName(value, 'All persons', params), note, actions },
     h(
@@ -157,16 +136,19 @@ function funnel(catalog, [value, steps], params, request) {
             div(
               '',
               h('strong', {}, percent(persons, entered)),
-              h('span', { class: 'muted' }, ` · ${count(persons, 'person')}`),
+              h(
+                'span',
+                { class: 'muted' },
+                ' · ',
+                personsButton(count(persons, 'person'), persons, () => showPersons(row, false)),
+              ),
             ),
           ),
           bar(persons / entered),
           lost &&
             div(
               'muted',
-              dropped && !isShared
-                ? button(lost, () => showDropped(catalog, request, row), 'link')
-                : lost,
+              personsButton(lost, dropped, () => showPersons(row, true)),
               median !== null && ` · median time ${seconds(median)}`,
             ),
         );
@@ -179,13 +161,10 @@ function funnel(catalog, [value, steps], params, request) {
 export function funnelCards(catalog, result, params, request) {
   const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
   if (funnels.length === 0) return div('card', nothingFound());
-  return [
-    div(
-      funnels.length > 1 ? 'halves' : 'stack',
-      funnels.map((group) => funnel(catalog, group, params, request)),
-    ),
-    omitted(result, params),
-  ];
+  return div(
+    funnels.length > 1 ? 'halves' : 'stack',
+    funnels.map((group) => funnel(catalog, group, params, request)),
+  );
 }
 
 export const funnelsTab = withCatalog((catalog) => ({

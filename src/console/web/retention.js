@@ -2,6 +2,7 @@
 import { nothingFound } from './analysis.js';
 import { card, empty, table } from './components.js';
 import { csvButton } from './csv.js';
+import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 import {
   builder,
@@ -11,22 +12,30 @@ import {
   groups,
   intervalChoice,
   nameChoice,
-  omitted,
+  titleFor,
   withCatalog,
 } from './explore.js';
 import { capitalize, count, intervalLabel, number, percent } from './format.js';
 import { intervalOf } from './period.js';
+import { personList, personsButton } from './report_persons.js';
 
 /** @typedef {import('./api.js').Json} Json */
+/** @typedef {import('./explore.js').Catalog} Catalog */
 
 const COHORTS_WANTED = 14;
 
-/** @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
-function cohortTable(
-  [value, cohorts],
-  params,
-  { interval, cohort, event = 'any event', return_event: returnEvent = event },
-) {
+/** @param {Catalog} catalog @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
+function cohortTable(catalog, [value, cohorts], params, request) {
+  const { interval, cohort, event = 'any event', return_event: returnEvent = event } = request;
+  /** @param {string} start @param {number} [returned] */
+  function showPersons(start, returned) {
+    const part =
+      returned === undefined ? 'the whole cohort' : `returned in ${interval} ${returned}`;
+    showDetails(
+      titleFor(`${intervalLabel(start, interval)}: ${part}`, value, params),
+      personList(catalog, 'retention', { ...request, value, start, returned }),
+    );
+  }
   const width = Math.max(
     ...cohorts.map(({ returned, ended }) => Math.min(returned.length, ended + 1)),
   );
@@ -38,7 +47,7 @@ function cohortTable(
   /** @param {number} at @returns {import('./components.js').Column} */
   const column = (at) => [
     `${capitalize(interval)} ${at}`,
-    ({ persons, returned, ended }) =>
+    ({ start, persons, returned, ended }) =>
       at < returned.length &&
       at <= ended &&
       h(
@@ -50,7 +59,7 @@ function cohortTable(
               : `heat-${Math.min(5, Math.ceil((4 * returned[at]) / persons / best))}`,
           title: `${count(returned[at], 'person')}${at === ended ? ' so far' : ''}`,
         },
-        percent(returned[at], persons),
+        personsButton(percent(returned[at], persons), returned[at], () => showPersons(start, at)),
       ),
     'heat',
   ];
@@ -64,7 +73,11 @@ function cohortTable(
     table(
       [
         ['Cohort', ({ start }) => intervalLabel(start, interval)],
-        ['Persons', ({ persons }) => number(persons), 'number'],
+        [
+          'Persons',
+          ({ start, persons }) => personsButton(number(persons), persons, () => showPersons(start)),
+          'number',
+        ],
         ...Array.from({ length: width }, (_, at) => column(at)),
       ],
       cohorts,
@@ -82,14 +95,11 @@ const noCohorts = ({ cohort }) =>
       )
     : nothingFound();
 
-/** @param {Json} result @param {URLSearchParams} params @param {Json} request */
-export const cohortCards = (result, params, request) =>
+/** @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request */
+export const cohortCards = (catalog, result, params, request) =>
   result.cohorts.length === 0
     ? div('card', noCohorts(request))
-    : [
-        ...groups(result.cohorts).map((group) => cohortTable(group, params, request)),
-        omitted(result, params),
-      ];
+    : groups(result.cohorts).map((group) => cohortTable(catalog, group, params, request));
 
 export const retentionTab = withCatalog((catalog) => ({
   operation: 'retention',
@@ -131,5 +141,5 @@ export const retentionTab = withCatalog((catalog) => ({
       ),
       intervalChoice(params, update, intervalOf(params, COHORTS_WANTED)),
     ),
-  render: (result, params, _update, request) => cohortCards(result, params, request),
+  render: (result, params, _update, request) => cohortCards(catalog, result, params, request),
 }));

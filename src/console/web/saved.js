@@ -77,7 +77,8 @@ export function reopen({ name, kind, measure, request: stored }) {
       window: request.window_seconds,
       return: request.return_event,
       exact: request.exact ? '1' : null,
-      [kind === 'traffic' ? 'metric' : 'count']: measure ?? (request.sum && 'sum'),
+      [kind === 'traffic' ? 'metric' : 'count']:
+        measure ?? request.rank_by ?? (request.sum && 'sum'),
     },
     ...filters.map((filter) => filterChange(filter)),
   );

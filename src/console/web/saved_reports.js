@@ -1,11 +1,11 @@
 // The page that shows a project's saved reports as charts.
-import { footnote, lastResult, rememberResult, sampleNote } from './analysis.js';
+import { footnote, hintNote, lastResult, rememberResult, sampleNote } from './analysis.js';
 import { api, canSave, report } from './api.js';
 import { SERIES_MAX } from './chart.js';
 import { button, empty, failure, link } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
-import { emptyCatalog } from './explore.js';
+import { VALUES_MAX, emptyCatalog, omitted } from './explore.js';
 import { describe, filtersIn } from './filters.js';
 import { capitalize } from './format.js';
 import { funnelCards } from './funnels.js';
@@ -13,7 +13,7 @@ import { periodLabel } from './period.js';
 import { cohortCards } from './retention.js';
 import { reopen, reportsPath } from './saved.js';
 import { LABELS, overTime } from './traffic.js';
-import { trendCards } from './trends.js';
+import { measureOf, trendCards } from './trends.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -25,15 +25,20 @@ const LOADS_MAX = 2;
  * @param {Json} result @param {URLSearchParams} params @param {Json} request
  */
 function savedChart(catalog, kind, result, params, request) {
-  if (kind === 'trend') return trendCards(catalog, result, params);
+  if (kind === 'trend') return trendCards(catalog, result, params, request);
   if (kind === 'funnel') return funnelCards(catalog, result, params, request);
-  return cohortCards(result, params, request);
+  return cohortCards(catalog, result, params, request);
 }
 
 /** @param {AbortSignal} signal @param {Json} project @param {Json} saved */
 function reportCard(signal, { id }, saved) {
   const { name, kind } = saved;
-  const { tab, request, params } = reopen(saved);
+  const { tab, request: stored, params } = reopen(saved);
+  const catalog = emptyCatalog(signal, id);
+  const request =
+    kind === 'trend'
+      ? { limit: VALUES_MAX, ...stored, rank_by: measureOf(catalog, params).measure }
+      : { limit: SERIES_MAX, ...stored };
   const output = div('stack result', lastResult(id, `saved/${name}`));
   /** @param {Json} result */
   function show(result) {
@@ -47,7 +52,9 @@ function reportCard(signal, { id }, saved) {
       output,
       kind === 'traffic'
         ? overTime(result, params, chooseMetric)
-        : savedChart(emptyCatalog(signal, id), kind, result, params, request),
+        : savedChart(catalog, kind, result, params, request),
+      omitted(result, request),
+      hintNote(result),
       sampleNote(result),
       footnote(result),
     );
@@ -56,7 +63,7 @@ function reportCard(signal, { id }, saved) {
   async function load() {
     try {
       if (!saved.request) throw new Error('This saved report is damaged. Replace or delete it.');
-      show(await report(id, kind, { limit: SERIES_MAX, ...request }, signal));
+      show(await report(id, kind, request, signal));
     } catch (error) {
       replace(output, failure(error, load));
     }

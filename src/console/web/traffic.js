@@ -1,22 +1,13 @@
 // A project's traffic: totals, a chart against the period before, and top lists that filter on a click.
-import { analysis, noEventsYet, nothingFound } from './analysis.js';
+import { analysis, hintNote, noEventsYet, nothingFound } from './analysis.js';
 import { isShared, report } from './api.js';
 import { bar, intervalChart } from './chart.js';
-import { button, card, empty, named, prose } from './components.js';
+import { button, card, empty, named } from './components.js';
 import { csvButton } from './csv.js';
 import { closeDialog, showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { filterChange, filterFields, valueLabel } from './filters.js';
-import {
-  capitalize,
-  compact,
-  count,
-  fitted,
-  intervalLabel,
-  isFromSdk,
-  number,
-  seconds,
-} from './format.js';
+import { compact, count, fitted, intervalLabel, isFromSdk, number, seconds } from './format.js';
 import { currentInterval, intervalOf, period } from './period.js';
 import { routeParams } from './route.js';
 
@@ -295,17 +286,28 @@ function listCard(result, lists, people, params, update) {
             ),
           ),
         );
+  const total = result.list_sizes[key];
+  const cut =
+    total > rows.length && div('muted', `The ${rows.length} largest of ${count(total, 'row')}.`);
+  const shown = Math.min(rows.length, ROWS_SHOWN);
+  const extent =
+    total > shown &&
+    `${shown} of ${count(total, 'row')}${cut ? `; the CSV has the ${rows.length} largest` : ''}`;
   const more =
     rows.length > ROWS_SHOWN &&
     button(
       'Details',
-      () => showDetails(title, ranking(list, rows, note, people, update)),
+      () => showDetails(title, [cut, ranking(list, rows, note, people, update)]),
       'switch',
     );
   return card(
     { title, actions: [...switches, more, csvButton(title.toLowerCase(), rows)] },
     rows.length
-      ? div('padded', ranking(list, rows.slice(0, ROWS_SHOWN), note, people, update))
+      ? div(
+          'padded',
+          ranking(list, rows.slice(0, ROWS_SHOWN), note, people, update),
+          extent && div('footnote muted', extent),
+        )
       : empty('None in this period', (!isShared && HINTS[key]) || ''),
   );
 }
@@ -324,14 +326,7 @@ function render(id, result, params, update) {
     ];
   }
   return [
-    !isShared &&
-      current.events > 0 &&
-      result.hint &&
-      h(
-        'ul',
-        { class: 'card problems' },
-        h('li', { class: 'warn' }, div('', prose(`${capitalize(result.hint)}.`))),
-      ),
+    current.events > 0 && hintNote(result),
     overTime(result, params, update),
     div(
       'halves',

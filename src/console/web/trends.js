@@ -1,11 +1,14 @@
 // The trend report: a measure of events over time.
 import { nothingFound } from './analysis.js';
+import { isShared } from './api.js';
 import { SERIES_MAX, intervalChart } from './chart.js';
 import { card, table } from './components.js';
 import { csvButton } from './csv.js';
-import { div } from './dom.js';
+import { showDetails } from './dialog.js';
+import { div, replace } from './dom.js';
 import {
   SESSION_LABELS,
+  VALUES_MAX,
   builder,
   choice,
   common,
@@ -13,18 +16,18 @@ import {
   groups,
   intervalChoice,
   nameChoice,
-  omitted,
   withCatalog,
 } from './explore.js';
 import { profileLabel } from './filters.js';
-import { capitalize, count } from './format.js';
+import { capitalize, count, intervalLabel } from './format.js';
 import { currentInterval, intervalOf } from './period.js';
+import { personList, personsButton } from './report_persons.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
 
 /** What a trend charts, and the property that a sum or mean needs. @param {Catalog} catalog @param {URLSearchParams} params */
-function measureOf({ numbers }, params) {
+export function measureOf({ numbers }, params) {
   const [measure, sum] = [
     params.get('count') ?? '',
     params.get('of') ?? numbers(params.get('event'))[0],
@@ -40,30 +43,125 @@ const amount = (value) =>
     ? '–'
     : value.toLocaleString('en', { maximumFractionDigits: Math.abs(value) < 1 ? 4 : 2 });
 
-/** @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params */
-export function trendCards(catalog, result, params) {
+/** @param {string | null} value @param {URLSearchParams} params */
+const lineName = (value, params) => groupName(value, params.get('event') ?? 'All events', params);
+
+/**
+ * Its choices reach the points of lines that overlap or are not charted, also from the keyboard.
+ * @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request
+ * @param {Json} selected A point, or a row of the totals.
+ */
+function showPersons(catalog, result, params, request, selected) {
+  const lines = groups(result.points);
+  const body = div('stack');
+  let { value, start } = selected;
+  let running = new AbortController();
+  /** @param {Json} change */
+  function show(change) {
+    ({ value, start } = { value, start, ...change });
+    running.abort();
+    running = new AbortController();
+    const signal = AbortSignal.any([catalog.signal, running.signal]);
+    const row = [...result.totals, ...result.points].find(
+      (each) => each.value === value && each.start === start,
+    );
+    replace(
+      body,
+      div(
+        '',
+        count(row.events, 'event'),
+        request.sum && ` · sum ${amount(row.sum)} · mean ${amount(row.mean)}`,
+      ),
+      personList({ ...catalog, signal }, 'trend', { ...request, value, start }),
+    );
+  }
+  /** @type {[string, string][]} */
+  const intervals = lines[0][1].map((point) => [
+    point.start,
+    intervalLabel(point.start, request.interval),
+  ]);
+  show({});
+  showDetails(`Persons who did ${request.event ?? 'anything'}`, [
+    div(
+      'pair',
+      choice('When', [['', 'The whole period'], ...intervals], start ?? '', (chosen) =>
+        show({ start: chosen || undefined }),
+      ),
+      value !== null &&
+        choice(
+          'Value',
+          lines.map(([each]) => [String(each), lineName(each, params)]),
+          value,
+          (chosen) => show({ value: chosen }),
+        ),
+    ),
+    body,
+  ]);
+}
+
+/** The totals, and one row for all values beyond the limit. @param {Json} result @returns {Json[]} */
+function totalsWithRest({ totals, rest }) {
+  if (!rest) return totals;
+  const { values, ...figures } = rest;
+  return [...totals, { value: `(${count(values, 'other value')})`, persons: null, ...figures }];
+}
+
+/**
+ * The charted measure is the first column, so that a phone shows it.
+ * @param {Catalog} catalog @param {Json[]} rows @param {URLSearchParams} params @param {(row: Json) => unknown} open
+ */
+function totalsTable(catalog, rows, params, open) {
+  const { measure, sum } = measureOf(catalog, params);
+  const property = params.get('profile') ?? params.get('breakdown') ?? 'Event';
+  const heading = params.has('profile')
+    ? profileLabel(property)
+    : (SESSION_LABELS.get(property) ?? catalog.labels.get(property) ?? property);
+  const measures = new Set([measure, 'persons', 'events', ...(sum ? ['sum', 'mean'] : [])]);
+  /** @param {string} name @returns {import('./components.js').Column} */
+  const column = (name) => [
+    capitalize(name),
+    (row) =>
+      [measure, 'persons'].includes(name)
+        ? personsButton(amount(row[name]), row.persons, () => open(row))
+        : amount(row[name]),
+    'number',
+  ];
+  return div(
+    'totals',
+    table(
+      [[heading, (row) => lineName(row.value, params)], ...[...measures].map(column)],
+      rows,
+      'grid',
+    ),
+  );
+}
+
+/** @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request */
+export function trendCards(catalog, result, params, request) {
   if (!result.totals.some((/** @type {Json} */ { events }) => events))
     return div('card', nothingFound());
   const { measure, sum } = measureOf(catalog, params);
-  const event = params.get('event') ?? 'All events';
-  const property = params.get('profile') ?? params.get('breakdown') ?? 'Event';
   const lines = groups(result.points);
   const starts = lines[0][1].map(({ start }) => start);
   const interval = intervalOf(params);
+  const totals = totalsWithRest(result);
+  /** @param {Json} row */
+  const open = (row) => showPersons(catalog, result, params, request, row);
+  /** @type {import('./chart.js').Series[]} */
   const series = lines.slice(0, SERIES_MAX).map(([value, points]) => ({
-    name: groupName(value, event, params),
+    name: lineName(value, params),
     values: points.map((point) => point[measure] ?? NaN),
+    select: isShared ? undefined : (at) => open(points[at]),
   }));
-  /** @param {string} name @returns {import('./components.js').Column} */
-  const column = (name) => [capitalize(name), (row) => amount(row[name]), 'number'];
+  const charted = lines.length > SERIES_MAX ? `, for the ${SERIES_MAX} largest values` : '';
   return [
     card(
       {
-        title: event,
-        note: `${capitalize(measure)}${sum ? ` of ${sum}` : ''} per ${interval}`,
+        title: lineName(null, params),
+        note: `${capitalize(measure)}${sum ? ` of ${sum}` : ''} per ${interval}${charted}`,
         actions: [
           csvButton('trend chart', result.points, 'Chart CSV'),
-          csvButton('trend totals', result.totals, 'Totals CSV'),
+          csvButton('trend totals', totals, 'Totals CSV'),
         ],
       },
       intervalChart(
@@ -73,37 +171,24 @@ export function trendCards(catalog, result, params) {
         currentInterval(starts, params),
         measure === 'mean' ? amount : undefined,
       ),
-      table(
-        [
-          [
-            params.has('profile')
-              ? profileLabel(property)
-              : (SESSION_LABELS.get(property) ?? catalog.labels.get(property) ?? property),
-            (row) => groupName(row.value, event, params),
-          ],
-          ...['persons', 'events', ...(sum ? ['sum', 'mean'] : [])].map(column),
-        ],
-        result.totals,
-        'grid',
-      ),
+      totalsTable(catalog, totals, params, open),
     ),
-    lines.length > SERIES_MAX && div('muted', `The chart has the first ${SERIES_MAX} values.`),
     result.not_numbers > 0 &&
       div(
         'muted',
         `Left out because they are not numbers: ${count(result.not_numbers, 'value')} of ${sum}.`,
       ),
-    omitted(result, params),
   ];
 }
 
 export const trendsTab = withCatalog((catalog) => ({
   operation: 'trend',
   request: (params) => ({
-    ...common(params),
+    ...common(params, VALUES_MAX),
     interval: intervalOf(params),
     event: params.get('event') ?? undefined,
     sum: measureOf(catalog, params).sum,
+    rank_by: measureOf(catalog, params).measure,
   }),
   controls(params, update) {
     const { measure, sum } = measureOf(catalog, params);
@@ -130,5 +215,5 @@ export const trendsTab = withCatalog((catalog) => ({
       intervalChoice(params, update),
     );
   },
-  render: (result, params) => trendCards(catalog, result, params),
+  render: (result, params, _update, request) => trendCards(catalog, result, params, request),
 }));
