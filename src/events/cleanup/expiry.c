@@ -34,7 +34,7 @@ static const struct problem_kind stalled = {
 struct expiry {
     uint64_t due_ns, clock_ns;
     uint32_t held_crc;   /* of the projects that are reported as held */
-    uint32_t behind_crc; /* of those with events that were left for an export */
+    uint32_t behind_crc; /* of those that wait for an export */
     unsigned rollbacks;  /* reconcile_rollbacks when a round last became due */
 };
 
@@ -93,8 +93,10 @@ static void survey_project(void *ctx, const struct event_retention *retention)
     if (retention->hold == RETENTION_NOT_HELD) {
         p->any_active = true;
         p->any_deleting = p->any_deleting || retention->deleting_ms > 0;
-        if (retention->awaits_export || retention->is_partial) {
+        if (retention->awaits_export) {
             p->behind_crc = crc32c(p->behind_crc, &retention->project, sizeof retention->project);
+        } else if (retention->is_partial) {
+            p->expiry->due_ns = 0;
         }
         return;
     }
@@ -148,7 +150,7 @@ static int begin_job(void *job, struct store *s, struct err *e)
 }
 
 /* Rounds are hourly, because a late delivery can bring expired events. One is also due when an
- * export has caught up, or ClickHouse has gone back. It follows any deletion in progress. */
+ * export has caught up, or ClickHouse has gone back. */
 static int expire(struct pass *p, struct err *e)
 {
     const struct script *s = p->job->clickhouse;
@@ -160,7 +162,7 @@ static int expire(struct pass *p, struct err *e)
         x->rollbacks = reconcile_rollbacks;
         x->due_ns = 0;
     }
-    if (p->any_active && !p->any_deleting && os_clock_mono_ns() >= x->due_ns) {
+    if (p->any_active && os_clock_mono_ns() >= x->due_ns) {
         r = worker_commit(p->job->worker, begin_job, p->job, e);
         x->due_ns = r != 0 ? 0 : os_clock_mono_ns() + CHECK_NS;
     }
@@ -169,9 +171,6 @@ static int expire(struct pass *p, struct err *e)
         problem_clear(&stalled, NULL);
     } else if (r < 0 && r != ERR_NOT_READY && !s->unreachable && s->hold == HOLD_NONE) {
         problem_raise(&stalled, "", "%s", e->text); /* delivery reports an outage */
-    }
-    if (r == 0 && p->any_deleting) {
-        return JOB_AGAIN;
     }
     if (r == 0 && p->behind_crc != 0) {
         p->job->next_ms = EXPORT_POLL_MS;

@@ -90,7 +90,7 @@ int event_retention_each(struct sqlite3 *db, int64_t project, event_retention_fn
 {
     return sql_each(db,
                     "SELECT project, p.name, days, deleting_ms, " HOLD ", " AWAITS_EXPORT ","
-                    " deleting_ms BETWEEN 1 AND min(expired_ms, " CUTOFF
+                    " days > 0 AND deleting_ms BETWEEN 1 AND min(expired_ms, " CUTOFF
                     ") - 1 FROM event_retention r"
                     " CROSS JOIN projects p ON p.id = project WHERE ?2 IN (0, project)"
                     " AND (days > 0 OR deleting_ms > 0) AND " PROJECT_IS_LIVE("project"),
@@ -217,15 +217,16 @@ int event_retention_clear(struct store *s, int64_t project, struct err *e)
 int event_retention_begin(struct store *s, int64_t step_days, struct err *e)
 {
     // clang-format off
-#define DUE      "days > 0 AND deleting_ms = 0 AND " MAY_DELETE
+#define DUE      "days > 0 AND " MAY_DELETE
 #define ADVANCES CUTOFF " >= expired_ms + ?2 * " DAY
 #define KEPT     FIRST_KEPT_ID(EXPORTED(CUTOFF))
     static const char *const statements[] = {
         REQUEST_MEASUREMENT "(SELECT project FROM event_retention r WHERE " DUE
         " AND (" ADVANCES " OR below_id < " KEPT "))",
         /* Where deletions are days apart, they do not follow an export's progress in between. */
-        "UPDATE event_retention AS r SET below_id = max(below_id, " KEPT "), deleting_ms = "
-        EXPORTED("iif(" ADVANCES ", " CUTOFF ", min(expired_ms, " CUTOFF "))") ","
+        "UPDATE event_retention AS r SET below_id = max(below_id, " KEPT "),"
+        " deleting_ms = max(deleting_ms, "
+        EXPORTED("iif(" ADVANCES ", " CUTOFF ", min(expired_ms, " CUTOFF "))") "),"
         " expired_ms = iif(" ADVANCES ", " CUTOFF ", expired_ms)"
         " WHERE " DUE " AND (?2 = 1 OR " ADVANCES " OR NOT " AWAITS_EXPORT ")"};
     // clang-format on

@@ -83,7 +83,7 @@ int event_retention_set(struct store *s, int64_t project, int64_t days, int64_t 
 int event_retention_clear(struct store *s, int64_t project, struct err *e) MUST_CHECK;
 /* Call this about hourly, with the running time since the last call. */
 int event_retention_note_clock(struct store *s, int64_t ran_ms, struct err *e) MUST_CHECK;
-/* Starts a deletion for every retention. A cutoff advances by at least step_days. */
+/* Starts or extends a deletion for every retention. A cutoff advances by at least step_days. */
 int event_retention_begin(struct store *s, int64_t step_days, struct err *e) MUST_CHECK;
 /* Ends the deletions, unless they have changed since event_retention_put_events. */
 int event_retention_finish(struct store *s, struct slice condition, struct err *e) MUST_CHECK;

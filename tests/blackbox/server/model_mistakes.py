@@ -160,7 +160,7 @@ class Mistakes:
         self.capture(project, user)
         self.deliver()
         self.keep_retention(project)
-        project.wait_for_retention()  # A start begins no new pass while one is unfinished.
+        project.wait_for_retention()
         self.erase_with_clock_ahead(project, user, 20 * DAY)
 
     def erase_with_clock_ahead(self, project, user, seconds=7200):
