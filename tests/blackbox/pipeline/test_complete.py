@@ -16,6 +16,7 @@ from test_reconciliation import EVERYWHERE, externals, users, visible
 from test_webhooks import Hook, receiver, wait_for_metrics  # noqa: F401 (a fixture)
 from waiting import wait_for
 
+DISK_MIB = 256
 HELD, EXPIRED = "event_retention_held", "webhook_events_expired"
 EMBEDDED = pytest.mark.parametrize("server", ["embedded"], indirect=True)
 
@@ -227,7 +228,7 @@ def test_a_stalled_export_does_not_keep_a_disk_full(small_disk, make_server, wor
     wait_for(lambda: "disk_full" in site.problems())
     assert retention(site, "set", "--days", "3", "--yes")["state"] == "held"
     server.cli("pipeline", "delete", site.name, site.show()["id"], "--yes", check=0)
-    wait_for(lambda: site.query("SELECT event FROM events") == [("1",)])
+    wait_for(lambda: site.query("SELECT event FROM events") == [("1",)], lambda: server.log[-3000:])
     server.stop()
 
 
