@@ -13,7 +13,6 @@ from upgrade_support import assert_contains
 from world_20aeac3 import S3_ADDRESS
 from world_70b9c61e import Site
 
-pytestmark = pytest.mark.costly
 RELEASED = support.recording("70b9c61e")
 proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
 
@@ -37,6 +36,7 @@ def check_imports_add_nothing_twice(site):
     assert site.imported() == RELEASED["imported"]
 
 
+@pytest.mark.costly
 @both_copies
 def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded, proxy):
     site = open_whole(upgraded, Site, RELEASED)
