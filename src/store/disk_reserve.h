@@ -27,8 +27,8 @@ void disk_reserve_open(const char *data, uint64_t setting);
 /* For a process other than the server, which never changes the files. `reported` is the server's
  * disk_reserve_capture_floor, or 0 to assume the automatic reserve. */
 void disk_reserve_attach(const char *data, uint64_t reported);
-/* For such a process that keeps running: disk_reserve_check first calls `refresh`, at most every ten
- * seconds, to attach again. */
+/* For such a process that keeps running: disk_reserve_check first calls `refresh`, at most every
+ * ten seconds, to attach again. */
 void disk_reserve_set_refresh(void (*refresh)(void));
 /* Allocates the files if there is room. Call it about once a second, with the directory locked. */
 void disk_reserve_tick(void);

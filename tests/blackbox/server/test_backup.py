@@ -538,8 +538,10 @@ def test_every_file_and_directory_is_synced_before_a_restore_ends(filled, workdi
     calls = parse(trace)
     commit, = (call for call in calls if call.name == "unlink" and call.args.endswith('/restoring"'))
     renamed = "epoch", "paused", "last-local-backup"
-    epoch, _, last = (call for call in calls if call.name == "rename" and call.result == 0)
-    check_synced(calls, [p for p in data.rglob("*") if p.name not in renamed]
+    request, = data.glob("requests/*.restored")
+    epoch, _, _, last = (call for call in calls if call.name == "rename" and call.result == 0)
+    check_synced(calls, [p for p in data.rglob("*") if p.name not in renamed and p != request]
+                 + [request.with_name(f".{request.name}")]
                  + [data, data / "restoring", *(data / f"{name}.tmp" for name in renamed)], commit)
     assert "/epoch" in epoch.args
     synced = [(path, call) for path, call in opened(calls) if call.name == "fsync" and call.result == 0]
