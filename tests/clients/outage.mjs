@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import fs from 'node:fs'
 import https from 'node:https'
-import { consoleSnippets, isUpload, printedSnippets, withAddress } from './printed.mjs'
+import { consoleSnippets, isUpload, printedSnippets, withAddress, withToken } from './printed.mjs'
 import { newVisitor, startApp } from './router_app.mjs'
 import { freePort, Process, TALLYMAN, Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
@@ -56,7 +56,7 @@ standalone('outage: a page with any printed snippet paints and runs its scripts'
   const tab = await newVisitor('console', [])
   const printed = [...printedSnippets().filter((x) => !isUpload(x)), ...await consoleSnippets(tab, server, token)]
   await close(tab)
-  const codes = new Set(printed.map(({ code }) => withAddress(code.trim(), server.url).replace(/tmc_…|\$token/g, token)))
+  const codes = new Set(printed.map(({ code }) => withToken(withAddress(code.trim(), server.url), token)))
   const { url, addSite } = await startApp(world)
   const sites = [...codes].map((code, number) => ({ code, root: `/${number}` }))
   assert.equal(sites.filter(isHtml).length, 2, 'the guide and the console agree, and hash routes add one snippet')

@@ -55,4 +55,6 @@ export async function consoleSnippets(page, server, token, cookieless = false) {
 export const isUpload = ({ code }) => code.includes('new Uppy')
 
 export const withAddress = (code, url) =>
-  code.replace(/http:\/\/127\.0\.0\.1:8080|http:\/\/\$listen|https:\/\/[\w.]+\.example(\.com)?/g, url)
+  code.replace(/http:\/\/127\.0\.0\.1:8080|http:\/\/\$listen|https:\/\/[\w.]+\.(example(\.com)?|posthog\.com)/g, url)
+
+export const withToken = (code, token) => code.replace(/tmc_…|\$token|phc_Your\w+/g, token)

@@ -1,6 +1,6 @@
 // Every printed analytics snippet runs in a React Router app, in its own browser profile and under its own path.
 import assert from 'node:assert/strict'
-import { consoleSnippets, isUpload, printedSnippets, withAddress } from './printed.mjs'
+import { consoleSnippets, isUpload, printedSnippets, withAddress, withToken } from './printed.mjs'
 import { follow, newVisitor, startApp } from './router_app.mjs'
 import { Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
@@ -36,7 +36,7 @@ standalone('printed snippets: each records every view of a single-page site and 
   const snippets = printed.flatMap((snippet) =>
     routingsOf(snippet).map((routing) => ({ ...snippet, routing, where: `${snippet.where} (${routing})` })))
   for (const [number, snippet] of snippets.entries()) {
-    await addSite(`/${number}`, withAddress(snippet.code, server.url).replace(/tmc_…|\$token/g, token), snippet.routing)
+    await addSite(`/${number}`, withToken(withAddress(snippet.code, server.url), token), snippet.routing)
     snippet.page = await newVisitor(snippet.where, failures)
     snippet.root = `/${number}/`
     snippet.pathOf = (name) => snippet.root + (name && snippet.routing === 'hash' ? '#/' : '') + name
