@@ -22,7 +22,8 @@ def test_a_deletion_removes_only_its_own_projects_metadata(make_server, workdir)
         server.cli(*map(str, args), check=0)
 
     def upload(project, email, retention="1s"):
-        cli("project", "create", project, "--directory", workdir / "out", "--no-require-checksum", "--retention", retention)
+        cli("project", "create", project, "--directory", workdir / "out", "--no-require-checksum",
+            "--retention", retention)
         id = server.request("POST", f"/files/?project={project}", b"x", {
             **TUS, **BODY, "Upload-Length": "1", "Upload-Metadata": "email " + base64.b64encode(email).decode()
         }).headers["location"][-32:]

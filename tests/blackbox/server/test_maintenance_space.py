@@ -49,7 +49,8 @@ class Site:
 
 @pytest.fixture
 def start(small_disk, make_server):  # noqa: F811
-    server = make_server("--generation-bytes", "1MiB", "--min-free-bytes", "1", name=str(small_disk / "data"), start=False)
+    server = make_server("--generation-bytes", "1MiB", "--min-free-bytes", "1",
+                         name=str(small_disk / "data"), start=False)
 
     def start(*args, env=ENV):
         server.args += args
@@ -113,7 +114,8 @@ def test_copies_and_uploads_stop_before_capture(start, small_disk, workdir, conf
 @pytest.mark.no_asan
 def test_a_recovery_stops_before_capture(start, minio, workdir):
     site, remote = start(env={}), Remote(minio, workdir)
-    large = [{**one, "properties": {"noise": random.Random(n).randbytes(40_000).hex()}} for n, one in enumerate(events(100))]
+    large = [{**one, "properties": {"noise": random.Random(n).randbytes(40_000).hex()}}
+             for n, one in enumerate(events(100))]
     assert send(site.client, large).status == 200
     site.cli("sinks", "resume")
     site.server.settle()

@@ -88,13 +88,15 @@ def test_a_planned_move_keeps_everything_that_was_acknowledged(make_server, mini
         f"BACKUP_URL={remote.url}\nBACKUP_OPTIONS='{' '.join(remote.args()[1:])}'\n")
     server = make_server("--min-free-bytes", "1", name="root/var/lib/tallyman")
     client = Client(server)
-    server.cli("project", "set", client.name, "--directory", str(spool), "--no-require-checksum", "--retention=1s", check=0)
+    server.cli("project", "set", client.name, "--directory", str(spool), "--no-require-checksum",
+               "--retention=1s", check=0)
     traffic = Traffic(client)
     with concurrent.futures.ThreadPoolExecutor(3) as pool:
         senders = [pool.submit(traffic.run, send) for send in traffic.ledger]
         try:
             traffic.wait_for_more()
-            wait_for(lambda: server.metric("tallyman_queue_events") < len(traffic.ledger[traffic.capture]) - 1, seconds=60)
+            wait_for(lambda: server.metric("tallyman_queue_events") < len(traffic.ledger[traffic.capture]) - 1,
+                     seconds=60)
             remote.backup(server.data)  # the last scheduled one
             wait_for(lambda: any(server.data.glob("proofs/*.json")), "a file that only the destination has")
             traffic.wait_for_more()

@@ -32,7 +32,8 @@ def commands(server, workdir):
 
 
 def wait_for_engine(server, project):
-    wait_for(lambda: server.cli("query", "SELECT count() FROM events", "--project", project).returncode == 0, seconds=60)
+    wait_for(lambda: server.cli("query", "SELECT count() FROM events", "--project", project).returncode == 0,
+             seconds=60)
 
 
 @pytest.mark.no_asan
@@ -46,7 +47,8 @@ def test_projects_and_settings_that_differ_are_named(server, workdir):
     for project in "longer", "shorter", "cleared":
         cli("event-retention set --days 30 --yes", project)
     back_up()
-    cli("project set shop --require-key --no-require-checksum --cookieless --timezone Europe/Berlin --page-groups", '["/a/*"]')
+    cli("project set shop --require-key --no-require-checksum --cookieless --timezone Europe/Berlin --page-groups",
+        '["/a/*"]')
     cli("limit set shop --events-per-minute 600")
     cli("saved-query save shop one", "SELECT\n1")
     for project, days in ("shop", 90), ("longer", 60), ("shorter", 7):
