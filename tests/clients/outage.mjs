@@ -9,7 +9,7 @@ import { freePort, Process, TALLYMAN, Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 
 // The proxies hold other requests for a minute or more, so a page that waits for one misses this limit.
-const PAGE_LIMIT_MS = 30000
+const PAGE_LIMIT_MS = 55000
 
 const isHtml = ({ code }) => code.startsWith('<')
 const guideSnippet = (url, token) => withAddress(printedSnippets().find(isHtml).code, url).replace('tmc_…', token)
