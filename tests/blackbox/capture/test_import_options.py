@@ -1,6 +1,5 @@
 """tallyman import: --before, --timezone and --id, and the warnings that name them."""
 import datetime as dt
-import json
 import os
 import re
 import time
