@@ -1,6 +1,8 @@
 """Follows the migration page for a site that keeps Umami running beside the snippet."""
 import shutil
 
+import pytest
+
 from conftest import ROOT
 from test_examples import check_page
 
@@ -22,6 +24,7 @@ events.csv:7: the import overlaps
 """
 
 
+@pytest.mark.costly
 def test_the_order_of_the_migration_page_counts_no_visit_twice(make_server, workdir):
     (workdir / "export").mkdir()
     shutil.copy(ROOT / "tests/fuzz/corpus/import_convert/umami.csv", workdir / "export/events.csv")
