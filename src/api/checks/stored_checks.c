@@ -127,8 +127,8 @@ static const struct check checks[] = {
      QUEUE,
      SCOPES_PIPELINE_STATUS,
      "SELECT p.name, group_concat(detail, '; ')"
-     OF_PROJECTS("(SELECT project, printf('webhook %s may miss events that were received %s', name, "
-                 DAYS_IN_WORDS ") AS detail FROM (" EXPIRED_WEBHOOK_DAYS ")"
+     OF_PROJECTS("(SELECT project, printf('webhook %s may miss events that were received %s',"
+                 " name, " DAYS_IN_WORDS ") AS detail FROM (" EXPIRED_WEBHOOK_DAYS ")"
                  " JOIN pipelines ON id = pipeline GROUP BY id)")
      " GROUP BY p.name"},
     // clang-format on
