@@ -9,17 +9,23 @@
 SQL_FILE(person_search_sql, "src/api/operations/person_search.sql");
 extern const char analysis_sql[];
 
+static struct slice text_of(const struct call *call)
+{
+    const struct input *text = call_input(call, "text");
+
+    return text->given ? slice_trim(text->text) : SLICE("");
+}
+
 /* Runs `statement` with the inputs text and limit, and with `values`. */
 static int run(struct call *call, const char *statement, const struct sql_value *values,
                struct err *e)
 {
-    const struct input *given = call_input(call, "text");
     struct buf text = {0}, limit = {0}, sql = {0};
     const struct sql_scope shared = {analysis_sql,
                                      SQL_VALUES({"text", .text = &text}, {"limit", .text = &limit}),
                                      &derived_from_json};
 
-    statement_put_string(&text, given->given ? slice_trim(given->text) : SLICE(""));
+    statement_put_string(&text, text_of(call));
     buf_printf(&limit, "%lld", (long long)call_input(call, "limit")->number);
     sql_expand(&sql, statement, &(struct sql_scope){person_search_sql, values, &shared});
     struct slice kept = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
@@ -34,7 +40,7 @@ static int run(struct call *call, const char *statement, const struct sql_value 
 
 static int search_persons(struct call *call, struct err *e)
 {
-    if (slice_trim(call_input(call, "text")->text).len == 0) {
+    if (text_of(call).len == 0) {
         return err_set(e, ERR_INVALID_REQUEST, "text is empty");
     }
     return run(call, "{{search}}", SQL_VALUES({"ids", .sql = "{{stored IDs and the text}}"}), e);
@@ -49,13 +55,15 @@ static int list_persons(struct call *call, struct err *e)
         return err_set(e, ERR_INVALID_REQUEST, "after must be a next_after of this list");
     }
     int r = filters->given ? filter_put_profile(call, &condition, FILTER_ALL, filters->text, e) : 0;
-    bool filtered = condition.len != 0;
+    bool filtered = condition.len != 0, searches = text_of(call).len != 0;
 
     statement_put_string(&cursor, after->given ? after->text : SLICE(""));
     if (r == 0) {
         r = run(call, "{{list}}",
                 SQL_VALUES({"ids", .sql = "{{stored IDs}}"}, {"share", .sql = "1"},
                            {"after", .text = &cursor},
+                           {"is found", .sql = searches ? "{{contains the text}}" : "1"},
+                           {"is exact", .sql = searches ? "{{equals the text}}" : "0"},
                            {"profile condition", .sql = "1", .text = filtered ? &condition : NULL},
                            {"profile is kept", .sql = filtered ? "{{profile test}}" : "1"}),
                 e);

@@ -13,7 +13,7 @@ matches AS (
     SELECT person_id,
       greatest(score_of(JSONExtractString(properties, 'email')), score_of(JSONExtractString(properties, 'name')))
     FROM persons)
-  WHERE score > 0 AND needle != ''
+  WHERE score > 0
   GROUP BY person_id)
 
 -- name: stored IDs
@@ -38,36 +38,42 @@ SELECT {{person columns}}
 FROM persons RIGHT JOIN named USING person_id
 ORDER BY place DESC, email, person_id
 
+-- name: contains the text
+(actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches))
+-- name: equals the text
+(actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches WHERE best = 2))
+
 -- Persons are ranked as 64-bit hashes, as in the reports, because all their IDs and profiles may not fit in memory.
--- Only the page's are read afterwards. `place` orders by exact match, latest event and hash, and is the cursor.
+-- Only the page's are read afterwards, and `received` finds an anonymous ID through the table's key.
+-- `place` orders by exact match, latest event and hash, and is the cursor.
 -- name: list
 {{person links}}
 {{matches}},
 text -> text AS label,
 profile -> {{profile condition}} AS is_kept_profile,
 senders AS (
-  SELECT cityHash64(distinct_id) AS sender, max(timestamp) AS latest
+  SELECT cityHash64(distinct_id) AS sender, max(timestamp) AS latest, max(received_at) AS last_received
   FROM events
   WHERE distinct_id != '' AND (distinct_id = needle OR NOT (event = '$groupidentify' OR ({{may have a random ID}})))
   GROUP BY sender),
 actors AS (
-  SELECT if(linked = 0, sender, linked) AS actor, max(latest) AS seen
+  SELECT if(linked = 0, sender, linked) AS actor, max(latest) AS seen, max(last_received) AS received
   FROM senders FULL JOIN links USING sender
-  WHERE (needle = '' OR actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches))
-    AND {{profile is kept}}
+  WHERE {{is found}} AND {{profile is kept}}
   GROUP BY actor),
 ranked AS (
-  SELECT actor, seen,
-    needle != '' AND (actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches WHERE best = 2))
-      AS is_exact,
+  SELECT actor, seen, received,
+    {{is exact}} AS is_exact,
     bitShiftLeft(toInt128(is_exact), 126) + bitShiftLeft(toInt128(greatest(toUnixTimestamp64Micro(seen), 0)), 64) + actor
       AS place
   FROM actors
   WHERE {{after}} = '' OR place < toInt128OrZero({{after}})
   ORDER BY place DESC
   LIMIT {{limit}} + 1),
-(SELECT groupArray((actor, seen, place)) FROM ranked) AS page_array,
-page AS (SELECT one.1 AS actor, one.2 AS seen, one.3 AS place FROM (SELECT arrayJoin(page_array) AS one)),
+(SELECT groupArray((actor, seen, place, received)) FROM ranked) AS page_array,
+page AS (
+  SELECT one.1 AS actor, one.2 AS seen, one.3 AS place, one.4 AS received
+  FROM (SELECT arrayJoin(page_array) AS one)),
 named AS (
   SELECT actor, person_id, {{first IDs}}
   FROM (
@@ -76,7 +82,7 @@ named AS (
     UNION ALL
     SELECT cityHash64(distinct_id) AS actor, toUUID(UUIDNumToString(toFixedString({{ID hash}}, 16))), distinct_id
     FROM events
-    WHERE timestamp IN (SELECT seen FROM page) AND actor IN (SELECT actor FROM page))
+    WHERE (received_at, actor) IN (SELECT received, actor FROM page))
   GROUP BY actor, person_id)
 SELECT {{person columns}},
   if(toUnixTimestamp64Micro(seen) = 0, NULL, concat(replaceOne(toString(seen), ' ', 'T'), 'Z')) AS last_seen,

@@ -1,30 +1,24 @@
 /* One person's sessions with their sources, by which the console groups a timeline. */
 #include "api/reports/analysis.h"
 #include "events/clickhouse/statement.h"
-#include "events/ingest/identity.h"
 #include "events/schema/derived.h"
 
 SQL_FILE(person_sessions_sql, "src/api/operations/person_sessions.sql");
 
 static int query_sessions(struct call *call, struct err *e)
 {
-    struct buf person = {0}, from = {0}, to = {0}, limit = {0}, sql = {0};
-    const struct sql_value *values =
-        SQL_VALUES({"person", .text = &person}, {"from", .text = &from}, {"to", .text = &to},
-                   {"limit", .text = &limit});
-    struct uuid unused;
+    struct buf user = {0}, from = {0}, to = {0}, limit = {0}, sql = {0};
+    const struct sql_value *values = SQL_VALUES({"user", .text = &user}, {"from", .text = &from},
+                                                {"to", .text = &to}, {"limit", .text = &limit});
 
-    if (!identity_parse(call_input(call, "person_id")->text, &unused)) {
-        return err_set(e, ERR_INVALID_REQUEST, "person_id must be a UUID, as from find-person");
-    }
-    statement_put_string(&person, call_input(call, "person_id")->text);
+    statement_put_string(&user, call_input(call, "distinct_id")->text);
     statement_put_string(&from, call_input(call, "from")->text);
     statement_put_string(&to, call_input(call, "to")->text);
     buf_printf(&limit, "%lld", (long long)call_input(call, "limit")->number);
     sql_expand(&sql, "{{sessions of the person}}",
                &(struct sql_scope){person_sessions_sql, values, &derived_from_json});
     struct slice kept = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
-    buf_free(&person);
+    buf_free(&user);
     buf_free(&from);
     buf_free(&to);
     buf_free(&limit);
@@ -68,9 +62,10 @@ static int send_sessions(struct call *call, struct err *e)
 const struct operation person_sessions_operations[] = {
     // clang-format off
     {.id = "get-person-sessions", .summary = "Show a person's sessions in a period, with sources",
-     .method = HTTP_GET, .path = PROJECT_PATH "/persons/{person_id}/sessions", .status = 200,
+     .method = HTTP_GET, .path = PROJECT_PATH "/persons/sessions", .status = 200,
      .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ, .effect = EFFECT_READ,
-     .input = FIELDS(PATH_FIELD(TEXT, "person_id", "The person's UUID"),
+     .input = FIELDS(QUERY_FIELD(TEXT, "distinct_id", "Any of the person's distinct IDs",
+                                 .max = ANALYSIS_TEXT_BYTES),
                      QUERY_FIELD(TIME, "from", "The start of the period"),
                      QUERY_FIELD(TIME, "to", "Its end, inclusive"),
                      QUERY_FIELD(INT, "limit", "Maximum number of sessions", .min = 1, .max = 1000,

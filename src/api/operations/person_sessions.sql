@@ -1,10 +1,16 @@
 -- The definition of the view `sessions` (derived.sql), applied to one person's events. A filter on the view itself
 -- would first build every session of the project.
 
--- A day on either side completes the sessions at the ends of the period.
+-- A day on either side completes the sessions at the ends of the period. The keys come first, so that no other
+-- person's properties are read.
 -- name: events
-(SELECT * FROM person_events
-  WHERE person_id = toUUID({{person}}) AND timestamp BETWEEN addDays({{since}}, -1) AND addDays({{until}}, 1))
+(SELECT * FROM events WHERE (received_at, uuid) IN (
+  SELECT received_at, uuid FROM events
+  WHERE distinct_id IN ({{IDs of the person}}) AND timestamp BETWEEN addDays({{since}}, -1) AND addDays({{until}}, 1)))
+
+-- name: IDs of the person
+SELECT {{user}} UNION ALL SELECT distinct_id FROM person_distinct_ids
+WHERE person_id IN (SELECT person_id FROM person_distinct_ids WHERE distinct_id = {{user}})
 
 -- name: since
 parseDateTime64BestEffort({{from}}, 6, 'UTC')

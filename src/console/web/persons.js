@@ -21,7 +21,7 @@ import { askFilter, filterAddition, filterChips, filterObject, filtersIn } from 
 import { asText, count, localTime, number } from './format.js';
 import { PAGE_ROWS, live, pagedTable } from './live.js';
 import { routeParams, setParams } from './route.js';
-import { timeline } from './timeline.js';
+import { OF_PERSON, timeline } from './timeline.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -131,8 +131,8 @@ function profileCard(properties) {
   );
 }
 
-/** @param {AbortSignal} signal @param {string} project @param {string} person */
-const activity = (signal, project, person) =>
+/** @param {AbortSignal} signal @param {string} project @param {string} user */
+const activity = (signal, project, user) =>
   live(
     signal,
     async (current) => {
@@ -141,9 +141,9 @@ const activity = (signal, project, person) =>
       } = await runSql(
         project,
         `SELECT count() AS events, uniqExactIf(session_id, session_id != '') AS sessions,
-    min(timestamp) AS first, max(timestamp) AS last FROM person_events WHERE person_id = {person:UUID}`,
+    min(timestamp) AS first, max(timestamp) AS last FROM events WHERE ${OF_PERSON}`,
         current,
-        { person },
+        { user },
       );
       /** @param {string} label @param {string} at @returns {[string, import('./dom.js').Content, string]} */
       const seen = (label, at) => [
@@ -186,10 +186,10 @@ async function personPage(signal, project, id) {
       can('events:edit') &&
         button('Erase person', () => erasePerson(project, person, displayName(person)), 'danger'),
     ),
-    activity(signal, project, uuid),
+    activity(signal, project, ids[0]),
     div(
       'with-aside person',
-      card({ title: 'Timeline' }, timeline(signal, project, uuid)),
+      card({ title: 'Timeline' }, timeline(signal, project, ids[0])),
       div(
         'stack',
         profileCard(properties),

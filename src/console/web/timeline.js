@@ -11,6 +11,11 @@ import { PAGE_ROWS, pagedList } from './live.js';
 
 const REFRESH_MS = 60000;
 
+/** Selects the events of the person who has the distinct ID `user`, faster than person_events. */
+export const OF_PERSON = `distinct_id IN (
+  SELECT {user:String} UNION ALL SELECT distinct_id FROM person_distinct_ids
+  WHERE person_id IN (SELECT person_id FROM person_distinct_ids WHERE distinct_id = {user:String}))`;
+
 /** Times in this form compare as text, to the microsecond. @param {Json} event */
 const timeOf = ({ timestamp }) => `${timestamp.replace(' ', 'T')}Z`;
 
@@ -26,26 +31,26 @@ function sessionOf(event, sessions) {
   return running.find((each) => each.session_id.startsWith(`${device}-`)) ?? running[0];
 }
 
-/** @param {string} project @param {string} person @param {Json | undefined} last @param {AbortSignal} signal */
-async function loadPage(project, person, last, signal) {
+/** @param {string} project @param {string} user @param {Json | undefined} last @param {AbortSignal} signal */
+async function loadPage(project, user, last, signal) {
   const older = last
     ? 'AND (timestamp, event_id) < (toDateTime64({at:String}, 6), {id:UInt64})'
     : '';
   // Finds the page's keys first, so that only its own properties are read.
   const sql = `SELECT ${EVENT_FIELDS}, session_id, anonymous_id FROM events WHERE (received_at, uuid) IN (
-      SELECT received_at, uuid FROM person_events WHERE person_id = {person:UUID} ${older}
+      SELECT received_at, uuid FROM events WHERE ${OF_PERSON} ${older}
       ORDER BY timestamp DESC, event_id DESC LIMIT ${PAGE_ROWS + 1})
     ORDER BY timestamp DESC, event_id DESC`;
   const { data } = await runSql(project, sql, signal, {
-    person,
+    user,
     ...(last && { at: last.timestamp, id: last.id }),
   });
   /** @type {Json[]} */
   const events = data.slice(0, PAGE_ROWS);
   if (events.length === 0) return { rows: [] };
   const oldest = events[events.length - 1];
-  const { sessions } = await api(`${projectPath(project)}/persons/${person}/sessions`, {
-    query: { from: timeOf(oldest), to: timeOf(events[0]) },
+  const { sessions } = await api(`${projectPath(project)}/persons/sessions`, {
+    query: { distinct_id: user, from: timeOf(oldest), to: timeOf(events[0]) },
     signal,
   });
   return {
@@ -130,10 +135,10 @@ function sessionGroup(project, events) {
   );
 }
 
-/** @param {AbortSignal} signal @param {string} project @param {string} person */
-export const timeline = (signal, project, person) =>
+/** @param {AbortSignal} signal @param {string} project @param {string} user */
+export const timeline = (signal, project, user) =>
   pagedList(signal, {
-    load: (last, current) => loadPage(project, person, last, current),
+    load: (last, current) => loadPage(project, user, last, current),
     render: (events) =>
       div(
         '',

@@ -81,7 +81,7 @@ function showPersons(catalog, result, params, request, selected) {
     intervalLabel(point.start, request.interval),
   ]);
   show({});
-  showDetails(`Persons who did ${request.event ?? 'anything'}`, [
+  showDetails(`Persons: ${lineName(null, params)}`, [
     div(
       'pair',
       choice('When', [['', 'The whole period'], ...intervals], start ?? '', (chosen) =>

@@ -87,14 +87,13 @@ def test_an_erased_user_is_not_listed(client):
 
 
 def test_sessions_are_whole_and_span_a_sign_in(client):
-    person = client.call("find-person", "persons?distinct_id=device", 200)["person_id"]
-    path = f"persons/{person}/sessions?from=2025-03-24T10:05:00Z&to=2025-03-24T11:00:00Z"
+    path = "persons/sessions?distinct_id=device&from=2025-03-24T10:05:00Z&to=2025-03-24T11:00:00Z"
     later, first = client.call("get-person-sessions", path, 200)["sessions"]
     assert [(each["started_at"][11:16], each["ended_at"][11:16], each["event_count"]) for each in (first, later)] == [
         ("10:00", "10:05", 2), ("11:00", "11:20", 2)]
     assert (first["session_id"], first["referring_domain"], first["utm_campaign"]) == ("s", "news.example", ODD)
     assert client.other.call("get-person-sessions", path, 200)["sessions"] == []
-    assert "UUID" in client.call("get-person-sessions", path.replace(person, "device"), 400)["message"]
+    assert "like 2026" in client.call("get-person-sessions", path + "x", 400)["message"]
 
 
 def test_bad_input_names_its_cause(client):
