@@ -172,11 +172,11 @@ function breakdownChoice({ signal, project, labels }, params, update) {
 export const builder = (catalog, params, update, ...fields) =>
   div('card builder', ...fields, breakdownChoice(catalog, params, update));
 
-/** @param {URLSearchParams} params @param {number} [limit] Unless the URL has one. */
-export const common = (params, limit = SERIES_MAX) => ({
+/** @param {URLSearchParams} params */
+export const common = (params) => ({
   breakdown: params.get('breakdown') ?? undefined,
   person_breakdown: params.get('profile') ?? undefined,
-  limit: Number(params.get('limit') ?? limit),
+  limit: Number(params.get('limit') ?? SERIES_MAX),
 });
 
 /** @param {string | null} value @param {string} whole @param {URLSearchParams} params */
@@ -191,7 +191,7 @@ export const groups = (rows) => groupBy(rows, ({ value }) => value);
 /** Says so if the breakdown is cut. @param {Json} result @param {Json} request @param {Update} [update] */
 export const omitted = (
   { breakdown_values: total },
-  { limit, rank_by: measure = 'persons' },
+  { limit = VALUES_MAX, rank_by: measure = 'persons' },
   update,
 ) =>
   total > limit &&

@@ -5,7 +5,7 @@ import { SERIES_MAX } from './chart.js';
 import { button, empty, failure, link } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
-import { VALUES_MAX, emptyCatalog, omitted } from './explore.js';
+import { emptyCatalog, omitted } from './explore.js';
 import { describe, filtersIn } from './filters.js';
 import { capitalize } from './format.js';
 import { funnelCards } from './funnels.js';
@@ -13,7 +13,7 @@ import { periodLabel } from './period.js';
 import { cohortCards } from './retention.js';
 import { reopen, reportsPath } from './saved.js';
 import { LABELS, overTime } from './traffic.js';
-import { measureOf, trendCards } from './trends.js';
+import { loadTrend, measureOf, trendCards } from './trends.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -37,7 +37,7 @@ function reportCard(signal, { id }, saved) {
   const catalog = emptyCatalog(signal, id);
   const request =
     kind === 'trend'
-      ? { limit: VALUES_MAX, ...stored, rank_by: measureOf(catalog, params).measure }
+      ? { ...stored, rank_by: measureOf(catalog, params).measure }
       : { limit: SERIES_MAX, ...stored };
   const output = div('stack result', lastResult(id, `saved/${name}`));
   /** @param {Json} result */
@@ -63,7 +63,7 @@ function reportCard(signal, { id }, saved) {
   async function load() {
     try {
       if (!saved.request) throw new Error('This saved report is damaged. Replace or delete it.');
-      show(await report(id, kind, request, signal));
+      show(await (kind === 'trend' ? loadTrend : report)(id, kind, request, signal));
     } catch (error) {
       replace(output, failure(error, load));
     }

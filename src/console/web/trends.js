@@ -1,6 +1,6 @@
 // The trend report: a measure of events over time.
 import { nothingFound } from './analysis.js';
-import { isShared } from './api.js';
+import { isShared, report } from './api.js';
 import { SERIES_MAX, intervalChart } from './chart.js';
 import { card, table } from './components.js';
 import { csvButton } from './csv.js';
@@ -67,11 +67,12 @@ function showPersons(catalog, result, params, request, selected) {
     );
     replace(
       body,
-      div(
-        '',
-        count(row.events, 'event'),
-        request.sum && ` · sum ${amount(row.sum)} · mean ${amount(row.mean)}`,
-      ),
+      row &&
+        div(
+          '',
+          count(row.events, 'event'),
+          request.sum && ` · sum ${amount(row.sum)} · mean ${amount(row.mean)}`,
+        ),
       personList({ ...catalog, signal }, 'trend', { ...request, value, start }),
     );
   }
@@ -90,7 +91,10 @@ function showPersons(catalog, result, params, request, selected) {
       value !== null &&
         choice(
           'Value',
-          lines.map(([each]) => [String(each), lineName(each, params)]),
+          result.totals.map((/** @type {Json} */ { value: each }) => [
+            String(each),
+            lineName(each, params),
+          ]),
           value,
           (chosen) => show({ value: chosen }),
         ),
@@ -148,12 +152,12 @@ export function trendCards(catalog, result, params, request) {
   /** @param {Json} row */
   const open = (row) => showPersons(catalog, result, params, request, row);
   /** @type {import('./chart.js').Series[]} */
-  const series = lines.slice(0, SERIES_MAX).map(([value, points]) => ({
+  const series = lines.map(([value, points]) => ({
     name: lineName(value, params),
     values: points.map((point) => point[measure] ?? NaN),
     select: isShared ? undefined : (at) => open(points[at]),
   }));
-  const charted = lines.length > SERIES_MAX ? `, for the ${SERIES_MAX} largest values` : '';
+  const charted = result.totals.length > SERIES_MAX ? `, for the ${SERIES_MAX} largest values` : '';
   return [
     card(
       {
@@ -181,10 +185,29 @@ export function trendCards(catalog, result, params, request) {
   ];
 }
 
+/**
+ * Loads points only for the charted values, since a hundred values by the hour would be too many.
+ * The table's other totals do not depend on the interval, so they are requested by month.
+ * @type {typeof report}
+ */
+export async function loadTrend(project, kind, { limit = VALUES_MAX, ...request }, signal) {
+  const charted = await report(
+    project,
+    kind,
+    { ...request, limit: Math.min(limit, SERIES_MAX) },
+    signal,
+  );
+  if (!charted.rest || limit <= SERIES_MAX) return charted;
+  const all = await report(project, kind, { ...request, limit, interval: 'month' }, signal);
+  return { ...all, points: charted.points, sql: charted.sql };
+}
+
 export const trendsTab = withCatalog((catalog) => ({
   operation: 'trend',
+  load: loadTrend,
   request: (params) => ({
-    ...common(params, VALUES_MAX),
+    ...common(params),
+    limit: Number(params.get('limit')) || undefined,
     interval: intervalOf(params),
     event: params.get('event') ?? undefined,
     sum: measureOf(catalog, params).sum,
