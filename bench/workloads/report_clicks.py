@@ -94,6 +94,15 @@ def show(name: str, rounds: list[tuple[float, ...]]) -> None:
     print(f"  {name:32}{took:9.3f}{their_took:9.3f}{took / their_took:7.2f}{cpu / their_cpu:11.2f}", flush=True)
 
 
+def compare(ours: Server, theirs: Server) -> None:
+    for name, choice in LISTS.items():
+        for limit in (100, 10_000):
+            show(f"{limit} of {name}", [cost(ours, name, list_persons=True, persons_limit=limit, **choice)
+                                        + cost(ours, name) for _ in range(1 + ROUNDS)])
+    for name in REQUESTS:
+        show(name, [cost(ours, name) + cost(theirs, name) for _ in range(1 + ROUNDS)])
+
+
 def main(build: pathlib.Path) -> None:
     program = str(build / "tallyman")
     for engine, stored in ((engine, stored) for stored in sorted({0, EVENTS}) for engine in ENGINES):
@@ -102,11 +111,7 @@ def main(build: pathlib.Path) -> None:
             ours.wait_until_idle()
             theirs.wait_until_idle()
             print(f"{f'{engine}, {stored + TINY} events':34}{'seconds':>9}{'against':>9}{'ratio':>7}{'CPU ratio':>11}")
-            for name in REQUESTS:
-                show(name, [cost(ours, name) + cost(theirs, name) for _ in range(1 + ROUNDS)])
-            for name, choice in LISTS.items():
-                show(f"persons of {name}", [cost(ours, name, list_persons=True, persons_limit=10_000, **choice)
-                                            + cost(ours, name) for _ in range(1 + ROUNDS)])
+            compare(ours, theirs)
             show("ten page groups, against none",
                  [cost(ours, "traffic", GROUPS) + cost(ours, "traffic", []) for _ in range(1 + ROUNDS)])
     print(f"load average {os.getloadavg()[0]:.1f}")

@@ -19,7 +19,7 @@ text -> if(lengthUTF8(text) <= 200, text, concat(leftUTF8(text, 200), '…', lef
 -- name: whole parts
 parts AS (WITH first_page AS address SELECT * FROM all_parts WHERE {{host is kept}} AND {{path is kept}}),
 
--- A part keeps the events on its pages that are not excluded.
+-- A part keeps the events on its pages that are not excluded. Events without a page have their address in `first_page`.
 -- name: parts without paths
 parts AS (
   SELECT * EXCEPT (began, ended, part_size, names, pathnames, pages, offsets, first_page, last_page, keep, delays, earliest,
@@ -38,6 +38,6 @@ parts AS (
       arrayFilter((element, kept) -> kept, pathnames, keep) AS kept_pathnames,
       arrayFilter((element, kept) -> kept, pages, keep) AS kept_pages
     FROM (
-      SELECT *, arrayMap(address -> {{path is kept}}, arrayMap(page -> if(page = '', first_page, page), pages)) AS keep
-      FROM all_parts WHERE {{host is kept}})
+      SELECT *, arrayMap(address -> {{path is kept}}, pages) AS keep
+      FROM all_parts WHERE {{host is kept}} AND (pages[1] != '' OR NOT is_excluded_path(first_page)))
     WHERE has(keep, 1))),

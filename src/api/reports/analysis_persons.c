@@ -74,12 +74,14 @@ static int put_person(struct call *call, struct person_reader *person, struct sl
 
 static int put_persons(struct call *call, struct err *e)
 {
+    static const char *const details[] = {"name", "$name", "email", "$email", NULL};
     struct json_iter rows = analysis_rows(call);
     struct person_reader person = {0};
     struct store_reader *reader;
     int r = call_reader(call, &reader, e);
 
-    r = r != 0 ? r : person_reader_open(&person, store_reader_db(reader), call->project, e);
+    r = r != 0 ? r
+               : person_reader_open(&person, store_reader_db(reader), call->project, details, e);
     jw_array(call->out, "persons");
     for (struct slice row; r == 0 && json_next_element(&rows, &row);) {
         r = put_person(call, &person, row, e);

@@ -122,7 +122,7 @@ static void put_filter_advice(struct buf *hint, const struct call *call, int64_t
 }
 
 /* A misspelled name is not an error, and looks the same as no activity. */
-static void put_hint(struct call *call, uint64_t not_numbers)
+static void put_hint(struct call *call, uint64_t not_numbers, bool rest_has_mean)
 {
     struct json_iter rows = analysis_rows(call);
     const struct input *breakdown = analysis_breakdown(call);
@@ -170,7 +170,7 @@ static void put_hint(struct call *call, uint64_t not_numbers)
     } else if (!valued) {
         buf_printf(&hint, "no matching person has the profile value %s", breakdown->text.ptr);
     } else if (is_operation(call, "get-trend") && call_input(call, "sum")->given &&
-               !any_mean(call)) {
+               !rest_has_mean && !any_mean(call)) {
         buf_printf(&hint, "no matching event has a number in the property %s",
                    call_input(call, "sum")->text.ptr);
     } else if (not_numbers != 0) {
@@ -187,7 +187,7 @@ static void put_hint(struct call *call, uint64_t not_numbers)
 }
 
 /* Writes a trend's `rest`. Returns how many of its summed values are not numbers. */
-static uint64_t put_rest(struct call *call, uint64_t value_count)
+static uint64_t put_rest(struct call *call, uint64_t value_count, bool *has_mean)
 {
     uint64_t limit = (uint64_t)call_input(call, "limit")->number;
     struct json_iter rows = analysis_rows(call);
@@ -206,6 +206,7 @@ static uint64_t put_rest(struct call *call, uint64_t value_count)
     for (const char *const *name = COLUMNS("events", "sum", "mean"); *name != NULL; name++) {
         jw_raw(call->out, *name, json_next_element(&figures, &figure) ? figure : SLICE("null"));
     }
+    *has_mean = json_type_of(figure) == JSON_NUMBER;
     jw_end_object(call->out);
     return json_next_element(&figures, &figure) ? strtoull(figure.ptr, NULL, 10) : 0;
 }
@@ -215,6 +216,7 @@ int analysis_send_rows(struct call *call, struct err *e)
 {
     struct slice count = SLICE("0"), value;
     uint64_t not_numbers = 0;
+    bool rest_has_mean = false;
 
     (void)e;
     for (const struct field *list = call->op->output; list->type == FIELD_OBJECTS; list++) {
@@ -235,11 +237,11 @@ int analysis_send_rows(struct call *call, struct err *e)
         jw_end_array(call->out);
     }
     if (is_operation(call, "get-trend")) {
-        not_numbers += put_rest(call, strtoull(count.ptr, NULL, 10));
+        not_numbers += put_rest(call, strtoull(count.ptr, NULL, 10), &rest_has_mean);
         jw_uint(call->out, "not_numbers", not_numbers);
     }
     jw_raw(call->out, "breakdown_values", count);
-    put_hint(call, not_numbers);
+    put_hint(call, not_numbers, rest_has_mean);
     analysis_put_statement(call);
     return 0;
 }

@@ -4,6 +4,8 @@
 #include <stdlib.h>
 
 #include "store/persons/person_index.h"
+#include "json/read.h"
+#include "json/writer.h"
 
 struct recent_id {
     struct uuid hash;
@@ -40,9 +42,9 @@ static int add_recent(void *ctx, struct sqlite3_stmt *row, struct err *e)
 }
 
 int person_reader_open(struct person_reader *out, struct sqlite3 *db, int64_t project,
-                       struct err *e)
+                       const char *const *names, struct err *e)
 {
-    *out = (struct person_reader){.project = project};
+    *out = (struct person_reader){.project = project, .names = names};
     int r = sql_run(db, "BEGIN", NULL, e);
 
     r = r != 0 ? r
@@ -54,13 +56,29 @@ int person_reader_open(struct person_reader *out, struct sqlite3 *db, int64_t pr
     return r != 0 ? r : db_prepare(db, lookup_sql, &out->lookup, e);
 }
 
+/* Most of a profile is the SDK's values, so only the wanted ones are decoded. */
 static int read_person(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct person_reader *reader = ctx;
+    struct json_iter stored = json_iter_object(db_column(row, 1));
+    struct buf wanted = {0};
 
-    buf_clear(&reader->properties);
-    profile_put_properties(&reader->properties, db_column(row, 1));
-    return sql_column_uuid(row, 0, &reader->uuid, e);
+    jw_object(&wanted, NULL);
+    for (struct slice name, value; json_next_member(&stored, &name, &value);) {
+        for (const char *const *key = reader->names; *key != NULL; key++) {
+            if (slice_eq(name, slice_cstr(*key))) {
+                jw_raw(&wanted, *key, value);
+            }
+        }
+    }
+    jw_end_object(&wanted);
+    int r = check_memory(&wanted, e);
+    if (r == 0) {
+        buf_clear(&reader->properties);
+        profile_put_properties(&reader->properties, buf_slice(&wanted));
+    }
+    buf_free(&wanted);
+    return r != 0 ? r : sql_column_uuid(row, 0, &reader->uuid, e);
 }
 
 int person_reader_find(struct person_reader *reader, const struct uuid *hash, struct err *e)

@@ -5,8 +5,9 @@
 #include "store/persons/persons.h"
 
 struct person_reader {
-    struct uuid uuid;      /* these two are the result of person_reader_find */
-    struct buf properties; /* a JSON object */
+    struct uuid uuid;         /* these two are the result of person_reader_find */
+    struct buf properties;    /* a JSON object */
+    const char *const *names; /* of the wanted properties; ends with NULL */
     int64_t project;
     struct sqlite3_stmt *lookup;
     struct buf recent; /* the IDs that person_id_index may lack, sorted by hash */
@@ -14,7 +15,7 @@ struct person_reader {
 
 /* Begins a read transaction, which lasts until `db` is closed. Close the reader before that, also after an error. */
 int person_reader_open(struct person_reader *out, struct sqlite3 *db, int64_t project,
-                       struct err *e) MUST_CHECK;
+                       const char *const *names, struct err *e) MUST_CHECK;
 /* `hash` is from person_id_hash. An ID without a stored person has it as UUID, and no properties. */
 int person_reader_find(struct person_reader *reader, const struct uuid *hash,
                        struct err *e) MUST_CHECK;

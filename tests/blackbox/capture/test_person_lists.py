@@ -29,7 +29,8 @@ def event(name, user, properties=None):
 @pytest.fixture(scope="module", params=["embedded", *(
     pytest.param(engine, marks=pytest.mark.slow) for engine in ("external", "shards"))])
 def site(request):
-    with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as server:
+    with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", "--slow-query-ms", "0",
+                 env=EAGER) as server:
         site = Client(server)
         site.others = [Client(server) for _ in range(3)]
         server.allow_queries()

@@ -16,7 +16,7 @@ NO_PROFILE = {"$process_person_profile": False}
     pytest.param(engine, marks=pytest.mark.slow) for engine in ("unstored", "external", "shards"))])
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
-    with serving(engine, "--query-table", "on", "--query-time-ms", "60s", env=env) as server:
+    with serving(engine, "--query-table", "on", "--query-time-ms", "60s", "--slow-query-ms", "0", env=env) as server:
         server.sites = [Client(server) for _ in range(9)]
         server.allow_queries()
         yield server
@@ -109,6 +109,8 @@ def test_a_cut_list_keeps_the_largest_and_says_what_it_leaves_out(server):
     assert by_persons["rest"] == {"values": 3, "events": 6, "sum": 5040, "mean": 1008}
     assert by_sum["not_numbers"] == by_persons["not_numbers"] == 1
     assert report("trend", **revenue | {"limit": 11})["rest"] is None
+    only_in_rest = report("trend", sum="amount", breakdown="via", rank_by="events", limit=1)
+    assert only_in_rest["rest"]["sum"] == 5200 and "no matching event" not in only_in_rest["hint"]
     for key in ("route", "$os"):
         errors = report("trend", event="$exception", breakdown=key)
         assert errors["totals"][0]["value"] == "pay"
