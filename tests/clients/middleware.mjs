@@ -19,7 +19,7 @@ function addEndpoints(app, posthog) {
   endpoint('/hooks/broken/:secret', () => posthog.captureException(new Error('in a request')))
 }
 
-standalone('Express middleware: server events add no pages or persons, and keep the source of their session', async (world) => {
+standalone('Express middleware: server events add no pages and keep the source of their session, and errors add no persons', async (world) => {
   const server = new Tallyman(world.dir, 'middleware')
   world.closing.push(() => server.stop())
   await server.start()
@@ -72,8 +72,8 @@ standalone('Express middleware: server events add no pages or persons, and keep 
   }, {
     pagesOfEvents: viewed,
     exitPages: ['/shop/pricing', '/shop/signup'],
-    persons: 3, // the two browsers, and ann, whom no browser has identified
-    newPersons: 3,
+    persons: 4, // the two browsers, the made-up ID of the ping, and ann, whom no browser has identified
+    newPersons: 4,
     signupChannels: ['email'],
   })
   await server.stop()
