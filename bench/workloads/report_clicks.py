@@ -38,8 +38,9 @@ LISTS: dict[str, dict[str, Any]] = {
 
 def identify_users(server: Server, stored: int) -> None:
     """Gives the visitors who sign in a profile of a browser's size, before the reports' periods."""
-    ids = server.sql(f"SELECT {large_reports.USER_ID}, {large_reports.DEVICE_ID} FROM (SELECT number AS visitor "
-                     f"FROM numbers({stored * 31 // 1000})) WHERE {large_reports.LOGIN}")
+    visitors = max(1, stored * 31 // 1000)  # a device's ID depends on the type that this divisor gives `visitor`
+    ids = server.sql(f"SELECT {large_reports.USER_ID}, {large_reports.DEVICE_ID} FROM (SELECT number % {visitors} "
+                     f"AS visitor FROM numbers({visitors})) WHERE {large_reports.LOGIN}")
     from_sdk = {f"$initial_value_{n}": f"{n:020}" for n in range(40)}
     calls = [{"event": "$identify", "distinct_id": user, "timestamp": "2025-01-01T00:00:00Z", "properties": {
         "$anon_distinct_id": device, "$set": {"name": user, "email": f"{user}@shop.example", **from_sdk}}}
