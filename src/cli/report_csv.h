@@ -4,8 +4,8 @@
 
 #include "cli/command.h"
 
-/* `tables` points at the first of them among the fields of the response `body`. A NULL table is the first one. Reports errors
- * and returns an exit code. */
+/* `tables` is the field of the first table in the response `body`. A NULL `table` is that one.
+ * Reports errors and returns an exit code. */
 int report_csv_print(const struct command *c, const struct field *tables, struct slice body,
                      const char *table, bool spreadsheet);
 

@@ -1,4 +1,5 @@
-/* Only the write connection has an index of the newest IDs (person_index.h), so a reader sorts those itself. */
+/* Only the write connection has an index of the newest IDs (person_index.h), so a reader sorts
+ * those itself. */
 #include "store/persons/person_reader.h"
 
 #include <stdlib.h>

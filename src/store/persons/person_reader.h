@@ -1,4 +1,4 @@
-/* person_reader: finds the persons of many distinct IDs on a read-only connection, off the event loop. */
+/* person_reader: finds the persons of many distinct IDs on a read-only connection. */
 #ifndef STORE_PERSON_READER_H
 #define STORE_PERSON_READER_H
 
@@ -13,10 +13,11 @@ struct person_reader {
     struct buf recent; /* the IDs that person_id_index may lack, sorted by hash */
 };
 
-/* Begins a read transaction, which lasts until `db` is closed. Close the reader before that, also after an error. */
+/* Begins a read transaction, which lasts until `db` is closed. Close the reader before that,
+ * also after an error. */
 int person_reader_open(struct person_reader *out, struct sqlite3 *db, int64_t project,
                        const char *const *names, struct err *e) MUST_CHECK;
-/* `hash` is from person_id_hash. An ID without a stored person has it as UUID, and no properties. */
+/* `hash` is from person_id_hash. An ID without a stored person has it as UUID, and no values. */
 int person_reader_find(struct person_reader *reader, const struct uuid *hash,
                        struct err *e) MUST_CHECK;
 void person_reader_close(struct person_reader *reader);
