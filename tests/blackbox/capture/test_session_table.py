@@ -389,7 +389,8 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     assert site.report("trend", filters={"plan": ""})["totals"][0]["persons"] == visitors
     listed = site.report("trend", list_persons=True)
     assert (listed["sample_share"], listed["persons_total"], len(listed["persons"])) == (1 / 8, visitors, visitors / 8)
-    assert "this list is a sample" in server.cli("analyze", "trend", *command[2:], "--list-persons", check=0).stderr
+    assert "this list is a sample" in server.cli(
+        "analyze", "trend", *command[2:], "--timezone", PERIOD["timezone"], "--list-persons", check=0).stderr
     assert site.report("funnel", steps=["$pageview", "$identify"])["sample_share"] == 1  # its events are rare
     site.tamper("part_size = length(offsets)")
 
