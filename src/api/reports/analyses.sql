@@ -103,8 +103,11 @@ counted AS (
   WHERE NOT {{broken down}}),
 interval_of(until - 1, first_day) + 2 AS size,
 chosen AS (
-  SELECT value AS item, sumMap(map(toUInt32(k), n)) AS event_counts, sumMap(map(toUInt32(k), u)) AS person_counts,
-    sumMap(map(toUInt32(k), ifNull(added, 0.))) AS sums, sumMap(map(toUInt32(k), numbers)) AS number_counts,
+  SELECT value AS item,
+    groupArrayInsertAtIf(n, toUInt32(k), n > 0) AS event_counts,
+    groupArrayInsertAtIf(u, toUInt32(k), n > 0) AS person_counts,
+    groupArrayInsertAtIf(ifNull(added, 0.), toUInt32(k), n > 0) AS sums,
+    groupArrayInsertAtIf(numbers, toUInt32(k), n > 0) AS number_counts,
     sumIf(texts - numbers, k = 0) AS not_numbers, sumIf(u, k = 0) AS total,
     sumForEachIf([toFloat64(n), ifNull(added, 0), toFloat64(numbers), toFloat64(texts)], k = 0) AS figures,
     greatest(max(known_values), count() OVER ()) AS value_count,
@@ -124,9 +127,9 @@ SELECT label(item) AS value, if(k = 0, NULL, start_of(k - 1, first_day)) AS star
 FROM (
   WITH all_figures - sumForEach(figures) OVER () AS rest
   SELECT item, value_count, not_numbers, total, figures, {{rest row}} AS rest_row,
-    event_counts[0] AS all_n, sums[0] AS all_added,
-    number_counts[0] AS all_numbers, filled(event_counts, size) AS ns, filled(person_counts, size) AS us,
-    filled(sums, size) AS added_each, filled(number_counts, size) AS numbers_each
+    event_counts[1] AS all_n, sums[1] AS all_added, number_counts[1] AS all_numbers,
+    arrayResize(event_counts, size) AS ns, arrayResize(person_counts, size) AS us,
+    arrayResize(sums, size) AS added_each, arrayResize(number_counts, size) AS numbers_each
   FROM chosen)
 ARRAY JOIN range(size) AS k, ns AS n, us AS u, added_each AS added, numbers_each AS numbers
 WHERE k > 0 OR wanted * size <= 100000
