@@ -93,7 +93,7 @@ class Call:
 
 
 def parse(trace, *names):
-    """Calls in the order in which they began."""
+    """Calls in the order in which they began. Prefetches are left out, so each fadvise64 drops cached pages."""
     calls, unfinished = [], {}
     with open(trace, encoding="utf-8", errors="replace") as file:
         for number, line in enumerate(file):
@@ -108,7 +108,7 @@ def parse(trace, *names):
                     call.close(text[resumed.end():], number)
                 continue
             begun = re.match(r"(\w+)\(", text)
-            if not begun:
+            if not begun or "POSIX_FADV_WILLNEED" in text:
                 continue
             call = Call(pid, time_s, begun[1], "", number)
             rest = text[begun.end():]

@@ -71,6 +71,14 @@ static void no_pass_starts_on_a_checkpointed_wal_while_the_writer_runs(void **st
     checkpoint_committed(checkpointer, FRAMES_DUE); /* the WAL was reset and has filled again */
     wait_until_idle();
     assert_int_equal(passes, 2);
+
+    /* The writer itself moves the few frames that a pass left, but tries that only once. */
+    for (int i = 0; i < 2; i++) {
+        checkpoint_committed(checkpointer, FRAMES_DUE + 20);
+        checkpoint_finish_if_near(checkpointer);
+        wait_until_idle();
+        assert_int_equal(passes, 3);
+    }
     checkpoint_close(checkpointer);
     assert_int_equal(unlink(path), 0);
 }

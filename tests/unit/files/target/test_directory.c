@@ -497,6 +497,18 @@ static void test_each_rename_fails(void **state)
     faults_of(OS_CALL_rename_new, ENOSYS, FAULT_ERROR);
 }
 
+/* The kernel reports lost pages once, so the sync that follows would succeed. */
+static void test_a_failed_write_back_fails_the_attempt(void **state)
+{
+    (void)state;
+    faults_install(NULL);
+    faults_count_only(OS_CALL_write_back, NULL);
+    faults_arm(1, EIO, false, FAULT_ERROR);
+    send_is(ARTIFACT_RETRY);
+    faults_uninstall();
+    assert_false(exists(TEMP));
+}
+
 static void test_hints_fail(void **state)
 {
     static const enum os_call hints[] = {OS_CALL_reserve, OS_CALL_write_back, OS_CALL_drop_range};
@@ -565,6 +577,7 @@ int main(void)
         T(test_each_file_call_fails),
         T(test_each_rename_fails),
         T(test_hints_fail),
+        T(test_a_failed_write_back_fails_the_attempt),
         T(test_race),
     };
 

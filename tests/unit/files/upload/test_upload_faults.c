@@ -365,7 +365,7 @@ static void test_one_write_back(void **state)
     table.write_back = one_write_back;
     table.reserve = no_reserve;
     write_back_calls = 0;
-    write_back_fails = 9; /* the ninth piece, with which the first is awaited */
+    write_back_fails = 9; /* one in the middle */
     write_back_error = -EIO;
     os_install(&table);
     assert_int_equal(upload_write(u, large, size, NULL, &kit_err), ERR_IO);

@@ -171,7 +171,7 @@ static int run_trail(void *ctx, struct err *e)
 /* ---- */
 
 /* Nothing was written through what cannot be closed; hints. */
-#define QUIET "close ", "drop_range ", "reserve "
+#define QUIET "close ", "drop_range ", "prefetch ", "reserve "
 /* Whether the upload is refused is asked twice, so that one failure says nothing of it. */
 #define OPENING QUIET, ".gone"
 /* spare: so many calls on uploads/ itself, or on freed bytes, may fail. */

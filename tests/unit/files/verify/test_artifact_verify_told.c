@@ -51,7 +51,7 @@ static int run(void *ctx, struct err *e)
 }
 
 /* The database's files are read by SQLite as well, which says what it could not. */
-#define QUIET "close ", "drop_range ", "ROLLBACK", "/" DELIVERY_FILE
+#define QUIET "close ", "drop_range ", "prefetch ", "ROLLBACK", "/" DELIVERY_FILE
 
 static void test_whole(void **state)
 {

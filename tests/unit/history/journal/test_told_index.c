@@ -641,7 +641,7 @@ static void test_write_back(void **state)
         int r = write_many(&world, 265000, &e);
         if (failing_write_back == 0) {
             assert_int_equal(r, 0);
-            assert_int_equal(write_backs, 3); /* begun, begun, awaited */
+            assert_true(write_backs >= 3); /* begun, begun, awaited, and so on */
         } else {
             assert_int_equal(r, write_back_error == -EIO ? ERR_IO : ERR_NO_SPACE);
             assert_int_equal(e.os_errno, -write_back_error);

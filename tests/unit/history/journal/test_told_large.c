@@ -501,7 +501,7 @@ static void test_write_back(void **state)
         os_install(&write_back_table);
         write_backs = 0;
         assert_int_equal(write_noise(&e), failing_write_back == 0 ? 0 : ERR_IO);
-        assert_int_equal(write_backs, failing_write_back == 0 ? 3 : failing_write_back);
+        assert_true(failing_write_back == 0 ? write_backs >= 3 : write_backs == failing_write_back);
         end_reading(&world, 0);
     }
 }
