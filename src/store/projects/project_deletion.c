@@ -11,11 +11,11 @@
 #include "store/restore/review.h"
 #include "store/sql.h"
 
-#define SLICE_LIMIT " LIMIT 500"
+#define SLICE_ROWS  "500"
+#define SLICE_LIMIT " LIMIT " SLICE_ROWS
 
-/* Every table with a `project` column, in the order of removal. Add new tables here, with the
- * columns of their primary key (or "rowid"). A large one needs an index that starts with
- * `project`. */
+/* Every table with a `project` column, in the order of removal. Add new tables here, with one column
+ * that few of a project's rows share. A large one needs an index that starts with `project`. */
 static const struct {
     const char *name;
     const char *key; /* NULL: a function below removes its rows */
@@ -23,11 +23,10 @@ static const struct {
     {"mutation_audit", "revision"},
     {"user_erasure_ids", "id"},
     {"user_erasures", "id"},
-    {"erased_id_links", "project, hash, person"},
+    {"erased_id_links", "hash"},
     {"erasure_filler", "id"},
     {"events_held", "id"},
-    {"identity_dirty", "version"},
-    {"person_origins", "project, origin"},
+    {"person_origins", "origin"},
     {"person_ids", "id"}, /* triggers remove its index entries */
     {"persons", "id"},
     {"person_backlog", "event_id"},
@@ -43,11 +42,11 @@ static const struct {
     {"page_groups", "project"},
     {"project_limits", "project"},
     {"event_retention", "project"},
-    {"chosen_columns", "project, property"},
-    {"saved_queries", "project, name, kind"},
+    {"chosen_columns", "property"},
+    {"saved_queries", "name"},
     {"console_sessions", "id"},
     {"deleted_exports", "id"},
-    {"delivered_days", "project, day"},
+    {"delivered_days", "day"},
     {"delivery_state", "project"},
     {"delivery_cursor", "one"},
 
@@ -58,6 +57,7 @@ static const struct {
     {"delivery_quarantine", NULL},
     {"mutation_outbox", NULL},
     {"rejected", NULL},
+    {"identity_dirty", NULL},
     {"receipts_recent", NULL},
     {"receipts", NULL},
     {"receipts_pruned", NULL},
@@ -186,14 +186,16 @@ int project_deletion_clear_queue(struct store *s, struct project_deletion *d, st
     return r == 0 && sqlite3_total_changes64(s->db) != changes ? STORE_AGAIN : r;
 }
 
+/* The key is one column: for `(project, key) IN (...)`, SQLite 3.40 searches by the project alone,
+ * and each slice would scan all its rows. */
 static int clear_table(struct store *s, int64_t project, const char *table, const char *key,
                        struct err *e)
 {
     char sql[512];
 
     (void)snprintf(sql, sizeof sql,
-                   "DELETE FROM %s WHERE (%s) IN (SELECT %s FROM %s WHERE project = ?1" SLICE_LIMIT
-                   ")",
+                   "DELETE FROM %s WHERE project = ?1"
+                   " AND %s IN (SELECT %s FROM %s WHERE project = ?1" SLICE_LIMIT ")",
                    table, key, key, table);
     return again_if_changed(s, run_for(s, project, sql, e));
 }
@@ -207,12 +209,35 @@ static int clear_receipts(struct store *s, struct project_deletion *d, struct er
     if (r != 0) {
         return r;
     }
-    r = clear_table(s, d->project, "receipts", "project, uuid", e);
+    r = clear_table(s, d->project, "receipts", "uuid", e);
     if (r == STORE_AGAIN) {
         account->d_receipts -= sqlite3_changes(s->db);
         s->account.job.receipts -= sqlite3_changes(s->db);
     }
     return r;
+}
+
+/* identity_dirty has no index on the project, so the slices walk through all projects' marks once.
+ * A hidden project gets no new ones. */
+static int clear_person_marks(struct store *s, struct project_deletion *d, struct err *e)
+{
+    int64_t after = d->marks_cleared_through, through = INT64_MAX;
+    int r = sql_numbers(s->db,
+                        "SELECT version FROM identity_dirty WHERE version > ?1"
+                        " ORDER BY version LIMIT 1 OFFSET " SLICE_ROWS,
+                        SQL_ARGS(SQL_INT(after)), &through, e);
+
+    if (r == 0) {
+        r = sql_run(
+            s->db,
+            "DELETE FROM identity_dirty WHERE version > ?1 AND version <= ?2 AND project = ?3",
+            SQL_ARGS(SQL_INT(after), SQL_INT(through), SQL_INT(d->project)), e);
+    }
+    if (r != 0) {
+        return r;
+    }
+    d->marks_cleared_through = through;
+    return through == INT64_MAX ? 0 : STORE_AGAIN;
 }
 
 static int finish(struct store *s, const struct project_deletion *d, struct err *e)
@@ -243,7 +268,12 @@ int project_deletion_clear_tables(struct store *s, struct project_deletion *d, s
     int64_t removed = 0;
     int r = clear_receipts(s, d, e);
 
-    r = r != 0 ? r : rejected_clear(s, d->project, INT64_MAX, &removed, e);
+    if (r == 0) {
+        r = rejected_clear(s, d->project, INT64_MAX, &removed, e);
+    }
+    if (r == 0) {
+        r = clear_person_marks(s, d, e);
+    }
     for (size_t i = 0; r == 0 && i < TABLE_COUNT; i++) {
         if (project_tables[i].key != NULL) {
             r = clear_table(s, d->project, project_tables[i].name, project_tables[i].key, e);

@@ -21,6 +21,7 @@ struct project_deletion {
     bool finished, has_files, has_delivered;
     bool restored, reviewed, abandons_events; /* review.h */
     int64_t receipts_below;                   /* for receipts_flush */
+    int64_t marks_cleared_through; /* a version in identity_dirty; reload after a failed job */
 };
 
 /* The latest deletion of a name, and the first unfinished one after a project id. */
