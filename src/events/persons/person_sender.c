@@ -22,6 +22,7 @@
 #define RECHECK_MAX_MS  30000u
 #define CHECK_NS        UINT64_C(60000000000)
 #define READ_ROWS_MAX   1000u
+#define CLEAR_ROWS_MAX  2000 /* in one slice on the event loop */
 #define BATCH_ROWS_MAX  30000u
 #define BATCH_BYTES_MAX (8u << 20)
 #define INSERT(table)   "INSERT INTO " EVENTS_DATABASE "." table " FORMAT JSONEachRow"
@@ -179,10 +180,15 @@ static int clear_marks(void *ctx, struct store *s, struct err *e)
                     " ON CONFLICT DO UPDATE SET value = max(value, ?1)",
                     last, e);
 
-    return r != 0 ? r
-                  : sql_run(store_db(s),
-                            "DELETE FROM identity_dirty WHERE version > ?1 AND version <= ?2",
-                            SQL_ARGS(SQL_INT(b->after_mark), SQL_INT(b->last_mark)), e);
+    if (r != 0) {
+        return r;
+    }
+    r = sql_run(store_db(s),
+                "DELETE FROM identity_dirty WHERE version IN (SELECT version FROM identity_dirty"
+                " WHERE version > ?1 AND version <= ?2 ORDER BY version LIMIT ?3)",
+                SQL_ARGS(SQL_INT(b->after_mark), SQL_INT(b->last_mark), SQL_INT(CLEAR_ROWS_MAX)),
+                e);
+    return r == 0 && sqlite3_changes(store_db(s)) == CLEAR_ROWS_MAX ? STORE_AGAIN : r;
 }
 
 static int insert(struct person_sender *sender, struct batch *b, const struct rows *rows,

@@ -79,7 +79,7 @@ def most_steps(path):
     return steps
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 @pytest.mark.no_asan
 def test_no_statement_of_a_slice_grows_with_the_data(start, workdir, monkeypatch):  # noqa: F811
     library = workdir / "count_steps.so"

@@ -35,13 +35,11 @@ static int on_statement_end(unsigned kind, void *db, void *statement, void *dura
     return 0;
 }
 
-/* The store calls this for its writing connection, once the database is open. */
+/* The store removes SQLite's own hook when it starts, and sets its own before it serves. */
 void *sqlite3_wal_hook(sqlite3 *db, int (*hook)(void *, sqlite3 *, const char *, int), void *ctx)
 {
     __typeof__(sqlite3_wal_hook) *real = dlsym(RTLD_NEXT, "sqlite3_wal_hook");
 
-    if (hook != NULL) {
-        (void)sqlite3_trace_v2(db, SQLITE_TRACE_PROFILE, on_statement_end, db);
-    }
+    (void)sqlite3_trace_v2(db, hook != NULL ? SQLITE_TRACE_PROFILE : 0, on_statement_end, db);
     return real(db, hook, ctx);
 }
