@@ -233,9 +233,9 @@ const struct operation sinks_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE | OPERATION_IDEMPOTENT |
               OPERATION_NODE_STATE, .output = output,
-     .input = FIELDS(QUERY_FIELD(BOOL, "reviewed", 
-"Confirm that what a restore undid was repeated, and that "
-"consumers collected the files reported missing since",
+     .input = FIELDS(QUERY_FIELD(BOOL, "reviewed",
+         "Confirm that what a restore undid was repeated, and that "
+         "consumers collected the files reported missing since",
                                  .optional = true)),
      .state_size = sizeof(struct err), .work = change_file, .reply = apply_change},
     {.id = "adopt-clickhouse-table", .summary = "Deliver to and delete from this ClickHouse table",

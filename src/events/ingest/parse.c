@@ -127,7 +127,7 @@ static bool is_small_and_plain(const struct capture_batch *b)
 }
 
 /* Browsers compress nearly every request, and the trip to a worker would make each wait for one
- * more commit. False if the body is no such request, or has an error, which a worker then reports. */
+ * more commit. False for any other body, and for an error, which a worker then reports. */
 static bool decode_small_gzip(struct capture_batch *b)
 {
     struct decode_request how = b->how;

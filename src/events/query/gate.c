@@ -145,9 +145,10 @@ static const char *const telling[] = {
     "connection_id",
 };
 
+/* sqlstandardvalues is FROM (VALUES ...), which takes only rows and no structure. */
 static const char *const table_functions[] = {
     "numbers", "numbers_mt", "generateseries",    "generate_series",
-    "primes",  "values",     "sqlstandardvalues", /* FROM (VALUES ...), which takes only rows and no structure */
+    "primes",  "values",     "sqlstandardvalues",
 };
 
 static const char *const plain_types[] = {

@@ -1,8 +1,8 @@
 /* Bytes on their way in: written in aligned pieces, hashed while they are warm, on the disk early.
  *
- * Pace of a large upload: blocks are reserved UPLOAD_AHEAD_BYTES ahead; os/bulk.h writes each finished
- * piece back at once, and drops it from the page cache. So a sync
- * finds little to do, and an upload of any size occupies a few MiB of the cache.
+ * Pace of a large upload: blocks are reserved UPLOAD_AHEAD_BYTES ahead; os/bulk.h writes each
+ * finished piece back at once, and drops it from the page cache. So a sync finds little to do, and
+ * an upload of any size occupies a few MiB of the cache.
  *
  * Order of a sync: the bytes; (an upload whose creation synced nothing: ID.info and uploads/); the
  * slot of ID.state; then the offset is published. When every byte is in no slot is written:

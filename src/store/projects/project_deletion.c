@@ -14,8 +14,9 @@
 #define SLICE_ROWS  "500"
 #define SLICE_LIMIT " LIMIT " SLICE_ROWS
 
-/* Every table with a `project` column, in the order of removal. Add new tables here, with one column
- * that few of a project's rows share. A large one needs an index that starts with `project`. */
+/* Every table with a `project` column, in the order of removal. Add new tables here, with one
+ * column whose value few of a project's rows share. A large table needs an index that starts with
+ * `project`. */
 static const struct {
     const char *name;
     const char *key; /* NULL: a function below removes its rows */
