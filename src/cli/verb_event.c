@@ -175,6 +175,28 @@ static int erase_events(struct command *c)
     return erase(&job, true);
 }
 
+static bool print_persons(struct slice body)
+{
+    return command_print_table(operation_find("list-persons")->output->members,
+                               api_text(body, "persons"));
+}
+
+/* Standard output has only the table; undelivered events are a warning, as for a report. */
+static int list_persons(struct command *c)
+{
+    struct client_answer response;
+    int code = command_send(c, &response);
+
+    if (code == EXIT_DONE) {
+        struct slice body = buf_slice(&response.body);
+
+        code = command_print(c, body);
+        query_warn_if_stale(c, api_text(body, "delivery"));
+        client_answer_free(&response);
+    }
+    return code;
+}
+
 /* Names the distinct IDs that are linked to `user`, since the erasure reaches all of them. */
 static void show_linked_ids(struct command *c, const char *user)
 {
@@ -223,5 +245,6 @@ const struct command_style event_styles[] = {
      .explain = explain_events,
      .help = "`event erase --distinct-id` leaves the person's other IDs; `tallyman person erase` "
              "erases them\nall. Both wait until the erasure is done, and are safe to run again.\n"},
+    {.operation = "list-persons", .run = list_persons, .print = print_persons},
     {.operation = "erase-user", .run = erase_user, .explain = explain_user},
     {0}};

@@ -77,6 +77,8 @@ def test_filters_and_text_combine(client):
     printed = client.server.cli("person", "list", client.name, "--text", "user-1", "--filters", '{"plan":"pro"}',
                                 "--json", check=0).stdout
     assert [person["distinct_ids"] for person in json.loads(printed)["persons"]] == [["user-10"]]
+    table = client.server.cli("person", "list", client.name, "--limit", "2", check=0).stdout
+    assert len(table.splitlines()) == 1 + 2, "only the header and the persons"
 
 
 def test_an_erased_user_is_not_listed(client):
