@@ -12,6 +12,12 @@ const lines = async (name) => (await downloaded(`Download ${name} CSV`)).trimEnd
 const listed = (...expected) => shows(dialog.locator('td'), expected);
 const ZOE = ['=Zoë', 'zoe@example.com'];
 
+async function openPersonAndReturn() {
+  await rows.getByRole('link').first().click();
+  await see('Timeline');
+  await page.goBack();
+}
+
 export function peopleTests() {
   test('people: the overview counts requests with a key that was not adopted', async () => {
     const body = JSON.stringify({ api_key: 'phc_old', event: 'a', distinct_id: 'a' });
@@ -139,6 +145,17 @@ export function peopleTests() {
     assert.ok((await lines('events page 1'))[0].includes(LONG));
   });
 
+  test('people: Back from a person returns to the same search and page of events', async () => {
+    await page.getByRole('searchbox').fill('paid');
+    await click('Search');
+    await click('Next');
+    await see('Page 2');
+    await openPersonAndReturn();
+    await see('Page 2');
+    await shows(rows.locator('td:first-child'), Array(25).fill('paid'));
+    assert.equal(await page.getByRole('searchbox').inputValue(), 'paid');
+  });
+
   test('people: the list of persons is paged and filtered', async () => {
     await follow('Persons');
     await see(ZOE[1], page.locator('[data-label=Email]').first());
@@ -147,6 +164,11 @@ export function peopleTests() {
       await see(`Page ${number}`);
     }
     await rowCount(11);
+    await openPersonAndReturn();
+    await see('Page 5');
+    await rowCount(11);
+    await click('Previous');
+    await see('Page 4');
     await addFilter('Add filter', { profile: 'plan' }, 'is not', 'free');
     await rowCount(1);
     await page.reload();
@@ -160,5 +182,17 @@ export function peopleTests() {
     assert.deepEqual(await page.context().cookies(), []);
     await page.goto((await server.cli('console')).trim());
     await see('Free disk space');
+  });
+
+  test('people: an action after the session has ended leaves no error behind', async () => {
+    await open(REVENUE);
+    await click('5,000');
+    await listed(...ZOE);
+    await page.context().clearCookies();
+    await click('Download trend persons CSV');
+    await see('Your session has ended');
+    await page.goto((await server.cli('console')).trim());
+    await see('Free disk space');
+    assert.equal(await page.getByRole('button', { name: 'Dismiss' }).count(), 0);
   });
 }

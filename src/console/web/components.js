@@ -1,4 +1,5 @@
 // The parts that views are made of.
+import { isShared } from './api.js';
 import { div, h, replace } from './dom.js';
 import { errorText, relative } from './format.js';
 
@@ -14,6 +15,12 @@ export function toast(text, failed) {
   const message = div('toast', text, failed && button('Dismiss', () => message.remove()));
   replace(/** @type {Element} */ (document.getElementById('toast')), message);
   if (!failed) setTimeout(() => message.remove(), 4000);
+}
+
+/** Leaves the end of a session to the sign-in page, which explains it. @param {unknown} error */
+export function toastError(error) {
+  const sessionEnded = !isShared && error instanceof Error && error.cause === 401;
+  if (!sessionEnded) toast(errorText(error), true);
 }
 
 /** @type {WeakSet<Element>} */
@@ -32,7 +39,7 @@ export function button(label, action, className) {
     try {
       await action(target);
     } catch (error) {
-      toast(errorText(error), true);
+      toastError(error);
     }
     target.ariaBusy = null;
     busyButtons.delete(target);

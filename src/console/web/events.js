@@ -18,6 +18,7 @@ import { h } from './dom.js';
 import { EVENT_FIELDS, EVENT_NAME, interaction, isView, ownText } from './event_text.js';
 import { asText, capitalize } from './format.js';
 import { PAGE_ROWS, pagedTable } from './live.js';
+import { routeParams, setParams } from './route.js';
 import { withParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -140,7 +141,7 @@ function latestSql(search, before) {
 
 /** @type {import('./projects.js').Tab} */
 export function eventsTab(signal, { id }) {
-  let search = '';
+  let search = routeParams().get('search') ?? '';
   const list = pagedTable(signal, {
     async load(before, current) {
       const { data } = await runSql(id, latestSql(search, before), current);
@@ -160,6 +161,7 @@ export function eventsTab(signal, { id }) {
       ['Happened', (row) => time(row.timestamp), 'number'],
       ['Received', (row) => time(row.received_at), 'number'],
     ],
+    keepsPage: true,
     forDownload: (rows) => wholeEvents(signal, id, rows),
     whenEmpty: () =>
       search
@@ -174,11 +176,13 @@ export function eventsTab(signal, { id }) {
     type: 'search',
     'aria-label': 'Event name or user ID',
     placeholder: 'Event or user ID',
+    value: search,
   });
   const filter = form(
     'row',
     () => {
       search = input.value.trim();
+      setParams({ search });
       list.restart();
     },
     input,

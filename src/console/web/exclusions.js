@@ -1,9 +1,8 @@
 // The hosts, paths and persons that a project leaves out of its reports.
 import { api, projectPath } from './api.js';
-import { button, card, toast } from './components.js';
+import { button, card, toastError } from './components.js';
 import { div } from './dom.js';
 import { askFilter, chip, describe, filterObject, filtersFrom } from './filters.js';
-import { errorText } from './format.js';
 import { live, refreshAll } from './live.js';
 
 /** @typedef {import('./filters.js').Filter} Filter */
@@ -32,7 +31,7 @@ export function exclusionsCard(signal, project) {
   const remove = (rule) =>
     save((rules) => rules.filter((each) => JSON.stringify(each) !== JSON.stringify(rule))).then(
       refreshAll,
-      (error) => toast(errorText(error), true),
+      toastError,
     );
   const add = () =>
     askFilter(

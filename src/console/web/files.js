@@ -16,12 +16,12 @@ import {
   stats,
   table,
   time,
-  toast,
+  toastError,
 } from './components.js';
 import { destinationCard } from './destination.js';
 import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
-import { bytes, count, errorText, number, relative } from './format.js';
+import { bytes, count, number, relative } from './format.js';
 import { PAGE_ROWS, live, pagedTable, postButton } from './live.js';
 import { concernsFiles, problemList } from './problems.js';
 
@@ -254,7 +254,7 @@ function searchForm(filter, restart) {
     const id = /^(?:receipt:)?([0-9a-f]{32})$/.exec(text)?.[1];
     filter.name = id ? '' : text;
     restart();
-    if (id) showFile(id).catch((error) => toast(errorText(error), true));
+    if (id) showFile(id).catch(toastError);
   }
   return form('row', find, input, h('button', {}, 'Find'));
 }

@@ -95,6 +95,7 @@ export function pager(page, more, go) {
  * @property {() => import('./dom.js').Child} whenEmpty
  * @property {(rows: Json[]) => Promise<Json[]>} [forDownload] Loads what the shown rows lack.
  * @property {number} [refreshMs]
+ * @property {boolean} [keepsPage] Back and Reload return to the same page. For one list in a view, with its filters in the URL.
  */
 
 /** Objects and lists become JSON, each in one cell. @param {Json} row */
@@ -110,10 +111,10 @@ const withJsonCells = (row) =>
  * A list that holds one page at a time.
  * @param {AbortSignal} signal @param {Paged & { render: (rows: Json[]) => Element }} list
  */
-export function pagedList(signal, { load, render, whenEmpty, forDownload, refreshMs }) {
+export function pagedList(signal, { load, render, whenEmpty, forDownload, refreshMs, keepsPage }) {
   /** @type {unknown[]} */
-  const cursors = [undefined];
-  let page = 0;
+  const cursors = keepsPage && history.state ? [...history.state.cursors] : [undefined];
+  let page = cursors.length - 1;
   const region = live(
     signal,
     async (current) => {
@@ -134,13 +135,19 @@ export function pagedList(signal, { load, render, whenEmpty, forDownload, refres
   );
 
   /** @param {number} target */
-  function go(target) {
+  function setPage(target) {
     page = target;
+    if (keepsPage) history.replaceState({ cursors: cursors.slice(0, page + 1) }, '');
+  }
+
+  /** @param {number} target */
+  function go(target) {
+    setPage(target);
     region.refresh();
   }
 
   function restart() {
-    page = 0;
+    setPage(0);
     region.reload();
   }
 

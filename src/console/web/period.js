@@ -1,9 +1,8 @@
 // A report's period: its parameters in the URL, and the controls that choose it.
 import { report } from './api.js';
-import { named, select, textField, toast } from './components.js';
+import { named, select, textField, toastError } from './components.js';
 import { ask } from './dialog.js';
 import { div } from './dom.js';
-import { errorText } from './format.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -158,7 +157,7 @@ export function periodPicker(signal, project, params, update) {
   const range = select([...ranges, ['custom', 'Custom…']], current, (value) =>
     choose(value).catch((error) => {
       range.value = current;
-      if (!signal.aborted) toast(errorText(error), true);
+      if (!signal.aborted) toastError(error);
     }),
   );
   const zone = select(

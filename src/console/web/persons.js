@@ -71,6 +71,7 @@ function search(signal, project) {
           )
         : empty('No persons yet', 'They appear with their first event.'),
     refreshMs: IDLE_MS,
+    keepsPage: true,
   });
   const input = h('input', {
     type: 'search',
