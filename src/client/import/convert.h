@@ -19,6 +19,7 @@
 /* Whether --timezone applies to a time. */
 enum import_clock {
     IMPORT_CLOCK_FIXED,       /* no: the text or the format states the zone */
+    IMPORT_CLOCK_UMAMI,       /* yes, with a warning, because Umami Cloud exports UTC */
     IMPORT_CLOCK_USUALLY_UTC, /* yes */
     IMPORT_CLOCK_UNKNOWN,     /* yes, and its absence gets a warning */
 };

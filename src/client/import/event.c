@@ -211,6 +211,7 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
         return "out of memory";
     }
     put_event(line, event, &uuid);
+    event->new_uuid = uuid;
     event->text = buf_slice(&line->rewritten);
     return NULL;
 }

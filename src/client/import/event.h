@@ -3,6 +3,7 @@
 #ifndef CLIENT_IMPORT_EVENT_H
 #define CLIENT_IMPORT_EVENT_H
 
+#include "base/uuid.h"
 #include "client/import/convert.h"
 #include "client/import/zone.h"
 
@@ -21,7 +22,8 @@ struct import_event {
     int64_t time_us; /* after --timezone */
     int64_t written_us, processed_us;
     struct slice text, name, user;
-    struct slice id; /* the value that --id names */
+    struct slice id;      /* the value that --id names */
+    struct uuid new_uuid; /* set by import_event_rewrite, or zero */
 };
 
 /* Sets before_us and zone. Fails with ERR_USAGE. Call it before any thread starts. */

@@ -123,7 +123,7 @@ static const char *convert(struct import_table *t, const struct import_row *row,
         return invalid;
     }
     if (out->clock == IMPORT_CLOCK_UNKNOWN) {
-        out->clock = IMPORT_CLOCK_USUALLY_UTC;
+        out->clock = IMPORT_CLOCK_UMAMI;
     }
     import_put_text(b, "uuid", v[EVENT_ID]);
     import_put_text(b, "session_id", v[VISIT]);

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/hash.h"
 #include "base/text.h"
 #include "base/timefmt.h"
 #include "client/import/cell.h"
@@ -15,6 +16,13 @@
 #define OFFSET_S_MAX    (INT64_C(26) * HOUR_S) /* between two zones */
 #define DELAY_S_MAX     120                    /* from an event to its processing, as a rule */
 #define SHIFT_ROWS_STEP 100
+#define RECENT_ROWS     65536
+
+struct import_recent_row {
+    struct uuid uuid;
+    uint64_t line;
+    uint32_t checksum;
+};
 
 __attribute__((format(printf, 2, 3))) static void warn(struct import_warnings *w, const char *fmt,
                                                        ...)
@@ -44,6 +52,36 @@ static void check_fraction(struct import_warnings *w, struct slice id)
     }
 }
 
+/* A column that is not unique, such as the order number of line items, would lose rows as
+ * duplicates. A row replaces the one in its slot, so memory is bounded, and a distant pair can be
+ * missed. */
+static void check_shared_id(struct import_warnings *w, const struct import_event *event)
+{
+    struct import_file_warnings *f = &w->file;
+
+    if (f->recent == NULL) {
+        f->recent = calloc(RECENT_ROWS, sizeof *f->recent);
+    }
+    if (f->recent == NULL || f->warned_of_shared_id || uuid_is_zero(&event->new_uuid)) {
+        return;
+    }
+    struct import_recent_row row = {event->new_uuid, f->line,
+                                    crc32c(0, event->text.ptr, event->text.len)};
+    struct import_recent_row *slot =
+        &f->recent[crc32c(0, &row.uuid, sizeof row.uuid) % RECENT_ROWS];
+
+    if (memcmp(&slot->uuid, &row.uuid, sizeof row.uuid) == 0 && slot->checksum != row.checksum) {
+        struct slice id = text_shorten(event->id, 100);
+
+        f->warned_of_shared_id = true;
+        warn(w,
+             "this row differs from line %" PRIu64 ", but has the same event name and ID \"%.*s\", "
+             "so only one is kept; if they are separate events, pass a unique column as --id",
+             slot->line, (int)id.len, id.ptr);
+    }
+    *slot = row;
+}
+
 static void check_ids(struct import_warnings *w, const struct import_event *event)
 {
     if (!event->has_id && w->options->id == NULL && !w->file.warned_of_ids) {
@@ -51,6 +89,9 @@ static void check_ids(struct import_warnings *w, const struct import_event *even
         warn(w,
              "rows have no ID, so equal rows count once, and a row that differs in another export "
              "counts twice; name a column with an ID for each event in --id COLUMN");
+    }
+    if (w->options->id != NULL) {
+        check_shared_id(w, event);
     }
     check_fraction(w, event->user);
     check_fraction(w, event->id);
@@ -108,6 +149,11 @@ static void check_times(struct import_warnings *w, const struct import_event *ev
         warn(w,
              "times have no zone, and are read as UTC; if they are local, pass --timezone ZONE%s%s",
              zone[0] != '\0' ? ". The project's reports use " : "", zone);
+    } else if (event->clock == IMPORT_CLOCK_UMAMI && event->time_us != event->written_us &&
+               !w->file.warned_of_times) {
+        w->file.warned_of_times = true;
+        warn(w, "--timezone shifts these times, but Umami Cloud exports UTC; leave the option out "
+                "unless your own database wrote local times");
     }
 }
 
@@ -191,6 +237,7 @@ void import_warnings_add(struct import_warnings *w, const char *file, uint64_t l
 void import_warnings_end_file(struct import_warnings *w)
 {
     report_shift(w);
+    free(w->file.recent);
     w->file = (struct import_file_warnings){0};
 }
 

@@ -18,7 +18,8 @@ struct import_warnings {
     struct import_file_warnings {
         const char *name;
         uint64_t line;
-        bool warned_of_ids, warned_of_times, warned_of_fraction;
+        bool warned_of_ids, warned_of_times, warned_of_fraction, warned_of_shared_id;
+        struct import_recent_row *recent; /* with --id: a cache of rows by UUID */
         uint64_t processed, shifted; /* Mixpanel's rows with a processing time, and far from it */
         uint64_t shifted_line;
         int64_t shift_s;

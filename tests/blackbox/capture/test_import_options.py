@@ -111,6 +111,27 @@ def test_id_identifies_an_event_together_with_its_name(client):
     assert totals == (2, 0, 2) and "input:4: the row has no value for --id" in messages and "rounded" in messages
 
 
+def test_different_rows_that_share_an_id_get_a_warning(client, workdir):
+    flags = ("--id", "order_id", "--timezone", "UTC")
+    hat, scarf, sock = (f"item,ann,2024-01-31,7,{name}\n" for name in ("hat", "scarf", "sock"))
+    text = HEADER + hat + "item,bob,2024-01-31,8,hat\n" + scarf + sock
+    warning = dry_run(client, text, *flags)
+    assert re.fullmatch(r'.*input:4: this row differs from line 2, .* ID "7", .*--id\n', warning)
+    assert load(client, text, *flags) == ((2, 2, 0), warning)
+    items = "".join(line(properties={"order_id": 7, "size": n}) for n in (1, 2))
+    assert "differs from line 1" in dry_run(client, items, *flags)
+    distinct = "".join(f"e,u,2024-01-31,{n},\n" for n in range(2000))
+    assert dry_run(client, HEADER + hat + hat + distinct, *flags) == ""
+    (workdir / "early").write_text(HEADER + hat)
+    (workdir / "late").write_text(HEADER + scarf)
+    assert run(client.server, client, workdir / "early", workdir / "late", *flags) == ((0, 2, 0), "")
+
+
+def test_a_zone_that_shifts_umami_times_gets_a_warning(client):
+    for zone, count in (("Europe/Berlin", 1), ("UTC", 0)):
+        assert dry_run(client, umami("s,,1,,/,") * 2, "--timezone", zone).count("Umami Cloud exports UTC") == count
+
+
 def test_a_wrong_option_stores_nothing(client, workdir):
     (workdir / "a").write_text(HEADER + "".join(f"e,u,2024-01-31,{n},\n" for n in range(6000)))
     (workdir / "b").write_text("event,distinct_id,timestamp\ne,u,2024-01-31\n")
