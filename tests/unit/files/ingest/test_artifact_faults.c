@@ -233,7 +233,7 @@ static void test_failed_writes_and_syncs_roll_back(void **state)
     expect_header(k, "Retry-After", "60");
     char told[24];
     (void)snprintf(told, sizeof told, "%llu", (unsigned long long)at);
-    assert_true(at == 2 * UPLOAD_PIECE_BYTES);
+    assert_true(at == 2 * BULK_PIECE_BYTES_MIN);
     expect_offset(k, at, false);
     count_all(k);
     assert_int_equal(kit_patch(k, at, slice_of(bytes + at, size - at)), 204);

@@ -350,7 +350,7 @@ static void test_disk_full(void **state)
         ikit_insert(&k, ix, i);
     }
     (void)ikit_seal(&k);
-    for (full.at = 1; full.at <= 13; full.at++) {
+    for (full.at = 1; full.at <= 15; full.at++) {
         uint64_t failures_before = metric_get(METRIC_INDEX_FAILURES);
 
         full.call = OS_CALL_pwrite;
@@ -360,10 +360,10 @@ static void test_disk_full(void **state)
         } else {
             index_settle(ix);
         }
-        /* Three writes of keys, one of fences, eight of the filter; then the summary's. */
-        assert_int_equal(metric_get(METRIC_INDEX_FAILURES), failures_before + 1 + (full.at < 13));
-        assert_int_equal(index_run_count(ix), full.at == 13);
-        assert_int_equal(ikit_files(&k), full.at == 13);
+        /* Five writes of keys, one of fences, eight of the filter; then the summary's. */
+        assert_int_equal(metric_get(METRIC_INDEX_FAILURES), failures_before + 1 + (full.at < 15));
+        assert_int_equal(index_run_count(ix), full.at == 15);
+        assert_int_equal(ikit_files(&k), full.at == 15);
         ikit_check(&k, ix);
     }
     model_fault_arm(m, NULL);
