@@ -316,12 +316,13 @@ def test_no_space_keeps_what_was_written(door):
     file = door.new(content(9, 4 * MIB))
     assert door.create(file).status == 201
     path = door.data / "uploads" / file.id
+    kept = 2 * 128 * 1024  # the first two writes
     with attached(door, "pwrite64:error=ENOSPC:when=3+", paths=[path]):
         answer = door.patch(file, 0, file.content)
         assert answer.status == 429 and answer.headers["retry-after"] == "60", (answer.status, answer.headers, answer.body)
-        assert answer.headers["upload-offset"] == str(2 * MIB) and door.head(file) == 2 * MIB
-        assert path.stat().st_size == 2 * MIB
-        assert path.read_bytes() == file.content[:2 * MIB]
+        assert answer.headers["upload-offset"] == str(kept) and door.head(file) == kept
+        assert path.stat().st_size == kept
+        assert path.read_bytes() == file.content[:kept]
     door.finish(file)
     door.receipt_is(file)
     # The first state, a later one, the receipt: the offset stays, no byte below it is lost.
