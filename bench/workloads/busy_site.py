@@ -160,7 +160,7 @@ def measure_jobs(build: pathlib.Path, program: str, inputs: pathlib.Path, step: 
         acknowledged = len(live.waits("event", 0, math.inf)), len(live.waits("append", 0, math.inf))
         if stored != acknowledged:
             raise RuntimeError(f"{acknowledged} events and appends were acknowledged, but {stored} are stored")
-        return seconds
+    return seconds
 
 
 def load_rate(*command: object) -> float:
