@@ -127,11 +127,11 @@ static void test_a_full_disk_takes_nothing_back(void **state)
     break_call(OS_CALL_pwrite, info.id, 2, ENOSPC, false);
     assert_int_equal(upload_write(u, bytes, SIZE, &written, &kit_err), ERR_NO_SPACE);
     mend();
-    assert_int_equal(written, UPLOAD_PIECE_BYTES);
+    assert_int_equal(written, BULK_PIECE_BYTES_MIN);
     assert_int_equal(upload_sync(u, &kit_err), 0);
-    assert_int_equal(atomic_load(&u->synced), UPLOAD_PIECE_BYTES);
+    assert_int_equal(atomic_load(&u->synced), BULK_PIECE_BYTES_MIN);
     upload_close(u);
-    check_can_be_finished(&info, UPLOAD_PIECE_BYTES);
+    check_can_be_finished(&info, BULK_PIECE_BYTES_MIN);
 }
 
 static unsigned room_left;
