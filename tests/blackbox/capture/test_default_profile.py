@@ -46,7 +46,6 @@ def test_the_hostile_profile_changes_the_fixed_settings():
         "date_time_64_output_format_cut_trailing_zeros_align_to_groups_of_thousands"}
 
 
-@pytest.mark.costly
 def test_results_are_the_embedded_engines_and_need_no_newer_setting():
     flags, events, calls = ("--query-time-ms", "60s"), visits(random.Random(1), 0, 60), segment_visits()
     with (serving("embedded", *flags, env=EAGER) as embedded, serving("external", *flags, env=EAGER) as external,

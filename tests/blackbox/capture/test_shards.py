@@ -142,7 +142,6 @@ def test_one_shard_quarantines_events_and_gets_them_later(site):
 
 
 @pytest.mark.parametrize("number", [3, pytest.param(1, marks=slow), pytest.param(2, marks=slow)])
-@pytest.mark.costly
 def test_while_a_shard_is_down_the_others_get_their_events_and_no_answer_is_partial(site, number):
     name, others = f"shard {number}", [shard for n, shard in enumerate(site.shards, 1) if n != number]
     with receiving() as receiver:

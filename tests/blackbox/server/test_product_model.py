@@ -86,7 +86,6 @@ def test_every_destination_agrees_with_the_model(seed, make_server, workdir, min
                                                ShardRun.recover_project], id="short"),
     *seeds("shards", "on", WRITES * 5 + OUTAGES * 3 + ON_SHARDS)])
 @pytest.mark.usefixtures("repeatable")
-@pytest.mark.costly
 def test_shards_agree_with_the_model_through_outages_and_growth(seed, query_table, steps, make_server, workdir,
                                                                 minio):
     """The query table and the reports would be most of the short run's time."""
