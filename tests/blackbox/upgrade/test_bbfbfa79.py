@@ -32,8 +32,6 @@ def upgraded(workdir, request):
 def open_whole(server, site_class, released, verify_code=0):
     server.cli("verify", "--chain", check=verify_code)
     site = site_class(server.start(), released).open()
-    # The server reads the columns' states from ClickHouse in the background, a moment after queries work.
-    wait_for(lambda: b'"building"' not in site.request("GET", "/api/v1/projects/shop/columns").body, "the columns")
     for path, expected in released["reads"].items():
         assert_contains(site.request("GET", path).json, expected, path)
     assert_contains(site.contents(), released["contents"], "contents")

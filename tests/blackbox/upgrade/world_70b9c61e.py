@@ -17,6 +17,12 @@ COMMANDS = ["saved-report list shop", "saved-report run shop missing",
 class Site(world_edfd2b29.Site):
     """`blog` has the export, and `scans` the uploads with metadata. Each file in `imports` has a project."""
 
+    def open(self):
+        """The server reads the columns' states from ClickHouse in the background, a moment after queries work."""
+        super().open()
+        wait_for(lambda: b'"building"' not in self.request("GET", "/api/v1/projects/shop/columns").body, "the columns")
+        return self
+
     def project(self, name):
         other = copy.copy(self)
         other.name = name
