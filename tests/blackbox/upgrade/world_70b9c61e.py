@@ -5,6 +5,7 @@ import json
 import world_edfd2b29
 from session_checks import ask
 from world_20aeac3 import StoredHook
+from waiting import wait_for
 
 REPORTS = {"traffic": {}, "trend": {"event": "signup", "breakdown": "plan"},
            "funnel": {"steps": ["$pageview", "signup"]}, "retention": {"event": "$pageview", "return_event": "signup"}}
