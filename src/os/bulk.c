@@ -15,6 +15,7 @@
 #define ROUND_PIECES    8
 #define GROW_BELOW_NS   UINT64_C(800000)
 #define SHRINK_ABOVE_NS UINT64_C(2000000)
+#define SEEK_BYTES      (UINT64_C(16) << 10) /* what one more request to the disk counts as */
 
 static uint64_t piece_bytes(const struct bulk *b)
 {
@@ -118,36 +119,54 @@ bool bulk_write_back_failed(int result)
     return result < 0 && !unsupported;
 }
 
-/* Starts the next piece, and waits for the one before it. */
-static int write_back_piece(struct bulk *b, int fd)
+/* Starts the next piece, which ends at `to`, and waits for the one before it. */
+static int write_back_piece(struct bulk *b, int fd, uint64_t to, uint64_t dirty_bytes)
 {
-    uint64_t previous = b->awaited, from = b->started, to = piece_end(b, from);
+    uint64_t previous = b->awaited, from = b->started;
 
-    ensure(previous <= from);
+    ensure(previous <= from && from < to);
     b->awaited = from;
     b->started = to;
-    measure(b, to - from);
+    measure(b, dirty_bytes);
     int r = os_write_back(fd, from, to - from, false);
-    if (r != 0 || previous == from) {
+    if (r == 0 && previous < from) {
+        r = os_write_back(fd, previous, from - previous, true);
+        if (b->uncached) {
+            (void)os_drop_range(fd, previous, from - previous);
+        }
+    }
+    if (bulk_write_back_failed(r)) {
+        b->lost = true;
         return r;
     }
-    r = os_write_back(fd, previous, from - previous, true);
-    if (b->uncached) {
-        (void)os_drop_range(fd, previous, from - previous);
-    }
-    return r;
+    return 0;
 }
 
 int bulk_write_back(struct bulk *b, int fd, uint64_t end)
 {
-    while (piece_end(b, b->started) <= end) {
-        int r = write_back_piece(b, fd);
-        if (bulk_write_back_failed(r)) {
-            b->lost = true;
-            return r;
-        }
+    int r = 0;
+
+    while (r == 0 && piece_end(b, b->started) <= end) {
+        uint64_t to = piece_end(b, b->started);
+
+        r = write_back_piece(b, fd, to, to - b->started);
     }
-    return 0;
+    return r;
+}
+
+int bulk_write_back_page(struct bulk *b, int fd, uint64_t offset, size_t n)
+{
+    if (offset < b->page_end) {
+        b->started = b->awaited = 0;
+    }
+    b->page_bytes += offset == b->page_end ? n : n + SEEK_BYTES;
+    b->page_end = offset + n;
+    if (b->page_bytes < piece_bytes(b)) {
+        return 0;
+    }
+    uint64_t dirty_bytes = b->page_bytes;
+    b->page_bytes = 0;
+    return write_back_piece(b, fd, b->page_end, dirty_bytes);
 }
 
 int bulk_write(struct bulk *b, int fd, const void *p, size_t n, uint64_t offset, size_t *written)

@@ -33,6 +33,8 @@ struct bulk {
     unsigned doublings; /* of BULK_PIECE_BYTES_MIN, for the size of a piece */
     uint64_t round_start_ns, round_bytes;
     uint64_t piece_ns_min; /* the time for one piece in the quickest round; 0: no round yet */
+    uint64_t page_end;     /* of the last scattered page */
+    uint64_t page_bytes;   /* the cost of the scattered pages since `started` */
 };
 
 /* As os_pread_full. */
@@ -45,6 +47,9 @@ int bulk_write(struct bulk *b, int fd, const void *p, size_t n, uint64_t offset,
 /* Sends the whole pieces below `end`, which are already written, to the disk. Returns 0, or sets
  * `lost` and returns a negative errno. */
 int bulk_write_back(struct bulk *b, int fd, uint64_t end) MUST_CHECK;
+
+/* The same for scattered pages, mostly in ascending order. Call it after writing each. */
+int bulk_write_back_page(struct bulk *b, int fd, uint64_t offset, size_t n) MUST_CHECK;
 
 /* A transfer that continues a file which is synced up to `offset`, and does not cache it. */
 struct bulk bulk_uncached_from(uint64_t offset);

@@ -45,6 +45,7 @@ struct checkpointer {
     bool threaded;
     pthread_mutex_t db_lock, lock;
     pthread_cond_t work, passed;
+    atomic_bool hurry; /* the WAL is half full, so a paced pass would not keep up with it */
     /* behind lock */
     bool stop, want;
     bool committed;       /* since the last pass began */
@@ -91,7 +92,18 @@ static void note(struct checkpointer *c, int code, const struct err *why, int fr
     mutex_unlock(&c->lock);
 }
 
-static int pass(struct checkpointer *c, int mode, struct err *e)
+enum pass_kind { PASS_PACED, PASS_AT_ONCE, PASS_TRUNCATE };
+
+static int move_frames(struct checkpointer *c, enum pass_kind kind, int *frames, int *moved)
+{
+    if (kind == PASS_PACED) {
+        return db_checkpoint_paced(c->db, &c->hurry, frames, moved);
+    }
+    int mode = kind == PASS_TRUNCATE ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_PASSIVE;
+    return sqlite3_wal_checkpoint_v2(c->db, "main", mode, frames, moved);
+}
+
+static int pass(struct checkpointer *c, enum pass_kind kind, struct err *e)
 {
     struct err why = {0};
     int code = 0, frames = -1, moved = -1;
@@ -107,7 +119,7 @@ static int pass(struct checkpointer *c, int mode, struct err *e)
     }
     mutex_unlock(&c->lock);
     if (!dead) {
-        if (sqlite3_wal_checkpoint_v2(c->db, "main", mode, &frames, &moved) != SQLITE_OK) {
+        if (move_frames(c, kind, &frames, &moved) != SQLITE_OK) {
             code = store_err(&why, c->db, "checkpoint the database");
         }
         note(c, code, &why, frames, moved);
@@ -124,12 +136,12 @@ static int pass(struct checkpointer *c, int mode, struct err *e)
 
 int checkpoint_pass(struct checkpointer *c, struct err *e)
 {
-    return pass(c, SQLITE_CHECKPOINT_PASSIVE, e);
+    return pass(c, PASS_AT_ONCE, e);
 }
 
 int checkpoint_empty(struct checkpointer *c, struct err *e)
 {
-    return pass(c, SQLITE_CHECKPOINT_TRUNCATE, e);
+    return pass(c, PASS_TRUNCATE, e);
 }
 
 /* ---- filling a filter ---- */
@@ -214,7 +226,7 @@ static void thread_pass(struct checkpointer *c)
     struct err e;
 
     mutex_unlock(&c->lock);
-    if (checkpoint_pass(c, &e) < 0) {
+    if (pass(c, PASS_PACED, &e) < 0) {
         log_line((enum log_level)err_level(e.code), "store", "%s", e.text);
     }
     mutex_lock(&c->lock);
@@ -272,6 +284,7 @@ void checkpoint_committed(struct checkpointer *c, uint64_t frames)
         c->moved = 0;
     }
     c->frames = frames;
+    c->hurry = frames >= c->frames_max / 2;
     c->committed = true;
     c->complete_at = UINT64_MAX; /* a WAL that began anew may be as long as the one before */
     waiting = frames > c->moved ? frames - c->moved : 0;
@@ -298,8 +311,13 @@ void checkpoint_if_idle(struct checkpointer *c, bool empty)
 void checkpoint_finish_if_near(struct checkpointer *c)
 {
     mutex_lock(&c->lock);
-    bool near = c->moved > 0 && c->frames > c->moved && c->frames - c->moved <= FEW_FRAMES;
-    bool finish = c->may_finish && near && c->fill == NULL;
+    bool behind = c->may_finish && c->moved > 0 && c->frames > c->moved;
+    bool near = behind && c->frames - c->moved <= FEW_FRAMES;
+    bool finish = near && c->fill == NULL;
+    if (behind && !near && !c->hurry) {
+        c->want = true;
+        cond_signal(&c->work);
+    }
     c->may_finish = false;
     mutex_unlock(&c->lock);
     if (finish) {

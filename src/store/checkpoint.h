@@ -33,8 +33,8 @@ void checkpoint_committed(struct checkpointer *c, uint64_t frames);
 void checkpoint_if_idle(struct checkpointer *c, bool empty);
 /* Between transactions. Under steady traffic the thread's pass never reaches the end of the WAL,
  * which would then grow to its limit, where any reader holds up all commits. So if that pass left
- * only a few frames, this moves them, and the next commit restarts the WAL. Under heavy load it
- * leaves many, and the WAL grows, which saves checkpoints. */
+ * only a few frames, this moves them, and the next commit restarts the WAL. If it left more, the
+ * thread runs another pass. Under heavy load the WAL still grows, which saves checkpoints. */
 void checkpoint_finish_if_near(struct checkpointer *c);
 /* How the last pass ended, and whether turns must wait. */
 enum checkpoint_state { CHECKPOINT_GO, CHECKPOINT_HOLD, CHECKPOINT_NO_SPACE, CHECKPOINT_FAILED };

@@ -13,6 +13,7 @@
 #include <sys/types.h>
 
 #include "base/ensure.h"
+#include "os/bulk.h"
 #include "os/os.h"
 
 /* Whether the last write into the WAL or the database failed for a quota, which SQLite does not
@@ -136,6 +137,32 @@ static void prefetch_wal(int fd, size_t n, uint64_t at)
     }
 }
 
+/* ---- a checkpoint beside commits ---- */
+
+static _Thread_local struct pacing {
+    const atomic_bool *hurry; /* NULL outside db_checkpoint_paced */
+    struct bulk writer;
+} pacing;
+
+int db_checkpoint_paced(struct sqlite3 *db, const atomic_bool *hurry, int *frames, int *moved)
+{
+    pacing = (struct pacing){.hurry = hurry};
+    int rc = sqlite3_wal_checkpoint_v2(db, "main", SQLITE_CHECKPOINT_PASSIVE, frames, moved);
+    pacing.hurry = NULL;
+    return rc;
+}
+
+/* Returns the result of the write. A failed write-back is a failed sync, whatever its errno. */
+static ssize_t pace_checkpoint(int fd, ssize_t written, uint64_t at)
+{
+    if (pacing.hurry != NULL && !*pacing.hurry && written > 0 &&
+        bulk_write_back_page(&pacing.writer, fd, at, (size_t)written) != 0) {
+        errno = EIO;
+        return -1;
+    }
+    return written;
+}
+
 /* ---- the WAL's index on a full disk ---- */
 
 #define SHM_PAGE_BYTES 4096 /* of unixShmMap, whatever the machine's page is */
@@ -153,7 +180,7 @@ static ssize_t write_page(int fd, const void *p, size_t n, off_t at)
 
     if (n != 1 || *(const char *)p != '\0' || at % SHM_PAGE_BYTES != SHM_PAGE_BYTES - 1) {
         prefetch_wal(fd, n, (uint64_t)at);
-        return write_at(fd, p, n, at);
+        return pace_checkpoint(fd, write_at(fd, p, n, at), (uint64_t)at);
     }
     ssize_t written = write_at(fd, page, sizeof page, at - (SHM_PAGE_BYTES - 1));
     if (written >= 0 && written < SHM_PAGE_BYTES) {

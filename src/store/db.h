@@ -4,6 +4,7 @@
 #define STORE_DB_H
 
 #include <sqlite3.h>
+#include <stdatomic.h>
 
 #include "base/slice.h"
 #include "store/store.h"
@@ -15,6 +16,13 @@ int db_open(const char *path, int flags, int cache_kib, struct sqlite3 **out,
 /* The same, waiting busy_ms for a lock instead of 50 ms, both while opening and afterwards. */
 int db_open_waiting(const char *path, int flags, int cache_kib, int busy_ms, struct sqlite3 **out,
                     struct err *e) MUST_CHECK;
+
+/* A passive sqlite3_wal_checkpoint_v2 that sends its pages to the disk a few at a time, unless
+ * *hurry is set. SQLite itself leaves them all to one sync, in the next checkpoint that reaches the
+ * end of the WAL. */
+int db_checkpoint_paced(struct sqlite3 *db, const atomic_bool *hurry, int *frames,
+                        int *moved) MUST_CHECK;
+
 /* Runs statements without results. */
 int db_exec(struct sqlite3 *db, const char *sql, struct err *e) MUST_CHECK;
 /* A statement that is kept for as long as its connection. */

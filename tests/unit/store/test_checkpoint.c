@@ -11,7 +11,7 @@
 
 #include "store/checkpoint.h"
 
-#define FRAMES_DUE 8000 /* enough to request a pass, too few to hold the writer */
+#define FRAMES_DUE 5000 /* enough to request a pass, too few to hold the writer */
 #define IDLE_MS    200
 
 static struct checkpointer *checkpointer;
@@ -78,6 +78,17 @@ static void no_pass_starts_on_a_checkpointed_wal_while_the_writer_runs(void **st
         checkpoint_finish_if_near(checkpointer);
         wait_until_idle();
         assert_int_equal(passes, 3);
+    }
+
+    /* If many frames are left, the thread runs another pass, unless the load is heavy. */
+    for (int heavy = 0; heavy <= 1; heavy++) {
+        checkpoint_committed(checkpointer, FRAMES_DUE);
+        wait_until_idle();
+        int before = passes;
+        checkpoint_committed(checkpointer, FRAMES_DUE + (heavy ? 3500 : 1000));
+        checkpoint_finish_if_near(checkpointer);
+        wait_until_idle();
+        assert_int_equal(passes, before + !heavy);
     }
     checkpoint_close(checkpointer);
     assert_int_equal(unlink(path), 0);
