@@ -170,18 +170,19 @@ def load_rate(*command: object) -> float:
     return float(result["events_per_s"])
 
 
-def measure_rates(build: pathlib.Path, program: str, inputs: pathlib.Path) -> dict[str, float]:
+def measure_rates(build: pathlib.Path, program: str, inputs: pathlib.Path, files: bool) -> dict[str, float]:
     """Each job alone on the real disk, in MiB or events a second."""
     os.sync()
     with data_directory(build) as data, open_site(program, data, inputs, "--engine", "off", "--no-deliver") as site:
-        return {"upload": MIB / timed(site.upload),
-                "backup": MIB / timed(site.backup),
-                "appends": load_rate(build / "bench/load", "--port", site.port, "--batch", 1, "--prefix", "b"),
+        if files:
+            return {"upload": MIB / timed(site.upload), "backup": MIB / timed(site.backup)}
+        return {"appends": load_rate(build / "bench/load", "--port", site.port, "--batch", 1, "--prefix", "b"),
                 "capture": load_rate(build / "bench/capture_load", "--port", site.port, "--token", site.token)}
 
 
-def compare_rates(build: pathlib.Path, programs: dict[str, str], inputs: pathlib.Path) -> None:
-    rounds = [{name: measure_rates(build, programs[name], inputs) for name in sorted(programs, reverse=number % 2 == 1)}
+def compare_rates(build: pathlib.Path, programs: dict[str, str], inputs: pathlib.Path, files: bool) -> None:
+    rounds = [{name: measure_rates(build, programs[name], inputs, files)
+               for name in sorted(programs, reverse=number % 2 == 1)}
               for number in range(ROUNDS)]
     for job in rounds[0]["this"]:
         line = f"rates {job} per_s={statistics.median(rates['this'][job] for rates in rounds):.0f}"
@@ -216,7 +217,9 @@ def main(build: pathlib.Path) -> None:
         if "disk" in STEPS:
             measure_jobs(build, programs["this"], inputs, "disk", "disk")
         if "rates" in STEPS:
-            compare_rates(build, programs, inputs)
+            # Requests go first, because a virtual disk stays slow for a while after a large file.
+            compare_rates(build, programs, inputs, files=False)
+            compare_rates(build, programs, inputs, files=True)
 
 
 if __name__ == "__main__":
