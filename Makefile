@@ -191,7 +191,8 @@ ENGINE_LIBS := $(foreach l,events http net json os base,$(B)/lib/$(l).a)
 $(B)/tallyman-engine: $(B)/obj/events/engine/tallyman_engine.o $(ENGINE_LIBS)
 	$(call say,LINK,$@)
 	$(Q)$(CC) -o $@ $(B)/obj/events/engine/tallyman_engine.o $(ENGINE_LIBS) $(ALL_LDFLAGS) $(LIBS) \
-	    -Wl,-u,part_sync_rename,--defsym=rename=part_sync_rename,--export-dynamic-symbol=rename
+	    -Wl,-u,part_sync_rename,--defsym=rename=part_sync_rename,--export-dynamic-symbol=rename \
+	    -Wl,--defsym=fdatasync=part_sync_fdatasync,--export-dynamic-symbol=fdatasync
 endif
 
 # ---- unit tests: tests/unit/LAYER/[PART/]test_NAME.c links LAYER and below, tests/lib and cmocka ----

@@ -6,6 +6,8 @@
 #include <sys/mman.h>
 #include <sys/sendfile.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
 
 #include "os/os.h"
 
@@ -146,6 +148,11 @@ int os_copy_to_memory(const char *path, uint64_t bytes_max)
 int os_rename_unhooked(const char *from, const char *to)
 {
     return renameat(AT_FDCWD, from, AT_FDCWD, to);
+}
+
+int os_fdatasync_unhooked(int fd)
+{
+    return (int)syscall(SYS_fdatasync, fd);
 }
 
 int os_lock_dir(const char *dir, const char *name)

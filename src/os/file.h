@@ -39,5 +39,7 @@ int os_copy_to_memory(const char *path, uint64_t bytes_max) MUST_CHECK;
 
 /* For a program that defines `rename` itself, which os_rename would call. Returns as rename(2). */
 int os_rename_unhooked(const char *from, const char *to);
+/* The same for `fdatasync`. */
+int os_fdatasync_unhooked(int fd);
 
 #endif

@@ -1,15 +1,21 @@
-/* Every rename of the process comes through here, from any thread. */
+/* Every rename and fdatasync of the process comes through here, from any thread. */
 #include "events/engine/part_sync.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/log.h"
 #include "base/slice.h"
+#include "base/thread.h"
 #include "events/engine/engine_protocol.h"
+#include "os/bulk.h"
 #include "os/file.h"
 #include "os/os.h"
+
+#define SYNCS_MAX 6 /* at a time; a part has hundreds of files */
 
 /* Where the last component starts. ClickHouse ends the paths of directories with a slash. */
 static size_t name_start(const char *path)
@@ -47,6 +53,58 @@ int part_sync_rename(const char *from, const char *to)
     if (r != 0) {
         log_line(LOG_ERROR, "engine", "cannot sync %s: %s", dir, strerror(-r));
         _exit(ENGINE_EXIT_SYNC);
+    }
+    return 0;
+}
+
+/* One large file at a time. This and sync_in_turn return 0 or a negative errno. */
+static int write_back_in_turn(int fd)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    struct bulk writer = {0};
+    struct os_stat file;
+
+    if (os_fstat(fd, &file) != 0 || !S_ISREG(file.mode) || file.size < BULK_PIECE_BYTES_MIN) {
+        return 0;
+    }
+    mutex_lock(&lock);
+    int r = bulk_write_back(&writer, fd, file.size);
+    mutex_unlock(&lock);
+    return r;
+}
+
+static int sync_in_turn(int fd)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static pthread_cond_t ended = PTHREAD_COND_INITIALIZER;
+    static unsigned running;
+
+    mutex_lock(&lock);
+    while (running == SYNCS_MAX) {
+        cond_wait(&ended, &lock);
+    }
+    running++;
+    mutex_unlock(&lock);
+
+    int r = os_fdatasync_unhooked(fd) == 0 ? 0 : -errno;
+
+    mutex_lock(&lock);
+    running--;
+    cond_signal(&ended);
+    mutex_unlock(&lock);
+    return r;
+}
+
+int part_sync_fdatasync(int fd)
+{
+    int r = write_back_in_turn(fd);
+
+    if (r == 0) {
+        r = sync_in_turn(fd);
+    }
+    if (r != 0) {
+        errno = -r;
+        return -1;
     }
     return 0;
 }
