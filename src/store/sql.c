@@ -1,6 +1,31 @@
 /* Statements that are prepared for one use. */
 #include "store/sql.h"
 
+#include "base/ensure.h"
+
+static void bind_all(struct sqlite3_stmt *st, const struct sql_arg *args)
+{
+    int named = 0;
+
+    for (int i = 0; args != NULL && args[i].type != 0; i++) {
+        int index = i + 1;
+
+        if (args[i].name != NULL) {
+            index = sqlite3_bind_parameter_index(st, args[i].name);
+            ensure(index != 0);
+            named++;
+        }
+        if (args[i].type == SQLITE_INTEGER) {
+            db_bind_int(st, index, args[i].number);
+        } else if (args[i].type == SQLITE_TEXT) {
+            db_bind_text(st, index, args[i].bytes);
+        } else {
+            db_bind_blob(st, index, args[i].bytes);
+        }
+    }
+    ensure(named == 0 || named == sqlite3_bind_parameter_count(st)); /* the rest would be NULL */
+}
+
 int sql_each(struct sqlite3 *db, const char *sql, const struct sql_arg *args, sql_row_fn *fn,
              void *ctx, struct err *e)
 {
@@ -17,15 +42,7 @@ int sql_each_prepared(struct sqlite3_stmt *st, const struct sql_arg *args, sql_r
 {
     int r = 0;
 
-    for (int i = 0; args != NULL && args[i].type != 0; i++) {
-        if (args[i].type == SQLITE_INTEGER) {
-            db_bind_int(st, i + 1, args[i].number);
-        } else if (args[i].type == SQLITE_TEXT) {
-            db_bind_text(st, i + 1, args[i].bytes);
-        } else {
-            db_bind_blob(st, i + 1, args[i].bytes);
-        }
-    }
+    bind_all(st, args);
     while (r == 0) {
         r = db_step(st, "run a statement", e);
         if (r <= 0) {

@@ -1,5 +1,6 @@
 /* sql: prepares, binds and runs a statement in one call, for paths that are not hot enough to keep
- * their statements prepared. Parameters are ?1, ?2, ... in the order of SQL_ARGS. */
+ * their statements prepared. Parameters are ?1, ?2, ... in the order of SQL_ARGS, or they all
+ * have names, such as :project. Named arguments must be exactly those of the statement. */
 #ifndef STORE_SQL_H
 #define STORE_SQL_H
 
@@ -11,6 +12,7 @@ struct sql_arg {
     int type; /* SQLITE_INTEGER, SQLITE_TEXT or SQLITE_BLOB; 0 ends the list */
     int64_t number;
     struct slice bytes;
+    const char *name; /* with its colon, or NULL */
 };
 // clang-format off
 #define SQL_INT(value)  {.type = SQLITE_INTEGER, .number = (value)}
@@ -18,6 +20,11 @@ struct sql_arg {
 #define SQL_BLOB(value) {.type = SQLITE_BLOB, .bytes = (value)}
 #define SQL_UUID(value) SQL_BLOB(slice_of((value)->byte, sizeof(struct uuid)))
 #define SQL_ARGS(...)   (const struct sql_arg[]){__VA_ARGS__, {0}}
+
+#define NAMED_INT(key, value)  {.name = (key), .type = SQLITE_INTEGER, .number = (value)}
+#define NAMED_TEXT(key, value) {.name = (key), .type = SQLITE_TEXT, .bytes = (value)}
+#define NAMED_UUID(key, value) \
+    {.name = (key), .type = SQLITE_BLOB, .bytes = slice_of((value)->byte, sizeof(struct uuid))}
 // clang-format on
 
 /* Returns 0 to continue, a positive number to stop, or an error. */

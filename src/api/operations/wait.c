@@ -122,7 +122,7 @@ static void probe_engine(struct call *call)
     struct script s = {.target = call->m->clickhouse,
                        .cancel = &call->m->cancel,
                        .timeout_ms = (unsigned)MIN(MAX(left_ms, PROBE_MS_MIN), PROBE_MS_MAX),
-                       .unchecked = w->sink.paused};
+                       .skip_table_check = w->sink.paused};
 
     if (!s.target->embedded && !w->sink.connected && !w->sink.paused && w->sink.failures == 0) {
         script_fail(&s, "its tables are being checked");

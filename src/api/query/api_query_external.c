@@ -172,7 +172,7 @@ bool manage_ask_writer(void *manage, struct slice sql, struct buf *rows)
                        .cancel = &m->cancel,
                        .timeout_ms = (unsigned)m->query.time_ms,
                        .verbatim = true,
-                       .unchecked = true};
+                       .skip_table_check = true};
 
     FOR_EACH_SHARD (&s, !s.failed) {
         script_run(&s, "%.*s FORMAT TSVRaw", (int)sql.len, sql.ptr);

@@ -1,5 +1,28 @@
--- The traffic report: two periods and all lists, from `parts` (derived.sql).
--- The periods are the lists 'current' and 'previous', in which k is 0 for the totals and then counts the intervals.
+-- The traffic report: two periods and all lists, in one statement. traffic.c chooses the fragments.
+--
+-- It reads `parts` (derived.sql). A part is one or more events of a session that have the same sender, site and origin,
+-- and are either all views (`viewed`) or all other events. `links` gives a sender's person, as `linked`.
+-- The period runs from `since` to `until`, a list has at most `wanted` rows, and one person in `share` is read.
+--
+-- The stages, with Ann, who comes from Google on the third day of a daily report, views / and /pricing, and signs up:
+--
+--   tracked            A row for each part, with its period and person. Ann has one for her views, one for `signup`.
+--   all_sessions       A row for each session: views = 2, first_slot = 3, seen = ['/', '/pricing'], sent = ['signup'].
+--   filtered_sessions  Only with filters: the visits that pass, and the events of other sessions that belong to them.
+--   counted            Each session is split into entries, which are grouped. Hers are:
+--                        kind         name                     slot  amount
+--                        parts        her site                 3     2 views, and 0 for the other part
+--                        visits                                3     1 visit
+--                        origins      ['www.google.com', ...]  0     2 views
+--                        entry_pages  /                        0     1 visit; exit_pages likewise
+--                        pages        /                        0     1 view; /pricing likewise
+--                        events       signup                   0     1 event
+--                      A slot numbers the intervals from 1, and is 0 for a kind that has none. A group keeps its
+--                      `people` as an array, because visitors cannot be added up.
+--   listed             Each group is repeated for every row that it counts in: `origins` for nine lists, and a group
+--                      with a slot for its period's total, its interval and its host.
+--   the result         A row for each list and value: list = 'referrers', value = 'Google', visitors = 1, amount = 2.
+--                      The periods are the lists 'current' and 'previous', in which k is 0 for the totals, or a slot.
 
 -- name: traffic
 -- Whole months are compared with the months before, and the first days of a month with the same days of the last.
@@ -15,7 +38,10 @@ present >= since AND present < until AS running,
 -- While the period is running, the one before is cut at the end of the same quarter of an hour.
 least(if(running, toStartOfFifteenMinutes(addDays(present, earlier_day - first_day)) + 900, since), earlier_until) AS cut,
 
--- The parts of both periods. A person has another hash in each.
+-- `actor` is the hash of the person, or of the sender if it has none. `recent` is 1 in the current period, and `nobody` is 1
+-- for an ID that an SDK made up, whose events count without a visitor. `person` adds 0 to 3, so each
+-- combination has its own hash, and no session mixes them: one that crosses `since` counts in both periods.
+-- `stream` is a person's session ID. Parts without one are `timed`, and are split into sessions at pauses.
 tracked AS (
   SELECT *, began >= toDateTime64(since, 6) AS recent,
     if(linked = 0, sender, linked) AS actor,
@@ -51,7 +77,8 @@ all_sessions AS (
   GROUP BY {{session}}),
 {{for filters}}
 
--- `counted` has a row for each kind of entry and name, and for the first two kinds also for each interval (`slot`).
+-- `counted` groups the entries by period, kind, name and slot. Parts without views stay apart, and so do those that no
+-- person sent (`by_person` is 0).
 ['parts', 'visits', 'origins', 'entry_pages', 'exit_pages', 'pages', 'events'] AS kinds,
 counted AS (
   {{counts}}
@@ -99,6 +126,7 @@ SELECT list,
   if(list = 'previous', earlier_day, first_day) AS first_date,
   if(list = 'previous', earlier_last_day, last_day) AS last_date,
   if(list = 'previous' AND cut < earlier_until, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until,
+  -- The 1 is `recent`.
   max(has(people, cityHash64('$posthog_cookieless') + 1)) AS has_shared_id,
   count() OVER (PARTITION BY list) AS list_size
 FROM listed
@@ -158,6 +186,7 @@ WHERE (is_current OR slot > 0) AND {{session is kept}}
 GROUP BY is_current, kind_number, cityHash64(entry_name), slot, by_person, amount > 0
 
 -- The same without filters. Reading many stored parts again is faster than collecting them in the sessions' arrays.
+-- Only errors can stand for nobody, so visits need no test for that.
 -- name: counts of many parts
 SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, 0 AS by_person, groupArray(who) AS people,
   sum(amount) AS amounts, 0 AS sizes, sum(bounced) AS bounces, sum(duration) AS seconds, groupArrayIf(who, is_live) AS live

@@ -1,5 +1,19 @@
 /* adoption: the external tables from which this server may remove events. It delivers to others
- * too. docs/internals/removals.md explains the design. */
+ * too, because a wrong setting can point it at a table whose rows its requests were never about.
+ *
+ * A table is in one of three states:
+ *
+ *   not adopted  None of its keys is listed. Removals wait for `tallyman sinks adopt`.
+ *   adopted      A key is listed with a `left_at` of 0. The server created the table, found it empty
+ *                as its first, took it by `takes_first`, or the operator adopted it.
+ *   left         The server has since adopted another table. `left_at` has the checksum of the
+ *                requests at the start of that run. While a start finds the same checksum, the
+ *                table is adopted again without a command. Otherwise it counts as not adopted.
+ *
+ * For example, a start with a misspelt database creates and adopts a table there. After the setting
+ * is corrected, the real table is adopted again, unless a correction, a deletion or a change of retention came in between.
+ *
+ * clickhouse_identity.c makes these changes, and replaces the file of the list atomically. */
 #ifndef CLICKHOUSE_ADOPTION_H
 #define CLICKHOUSE_ADOPTION_H
 
@@ -11,7 +25,7 @@
 /* What all connections of a server share. */
 struct adoption {
     uint64_t requests;       /* a checksum of the requests to remove events, at startup; never 0 */
-    atomic_bool takes_first; /* a new or restored directory adopts the first table it uses */
+    atomic_bool takes_first; /* adopts the first table it uses; adoption_open says when */
     bool moved;              /* the previous run used another URL or database */
     atomic_bool refused;     /* a removal was, in this run */
     atomic_uint changes;     /* when this rises, every connection checks its table again */
@@ -26,12 +40,12 @@ int adoption_open(const struct clickhouse_options *target, struct sqlite3 *db,
 #define ADOPTED_HEADING "adopted"
 #define ADOPTED_MAX     128
 
-/* A table is known by several keys, each a hash of one way to identify it. */
+/* A table is known by several keys, each a hash of one way to identify it: its UUID, or the location that its replicas share. */
 struct adopted_keys {
     size_t count;
     struct adopted_key {
         uint64_t key;
-        uint64_t left_at; /* `requests` when the server moved to another table, or 0 */
+        uint64_t left_at; /* not a time: `requests` when the server left the table, or 0 */
     } item[ADOPTED_MAX];
 };
 
@@ -39,6 +53,7 @@ uint64_t adopted_key(struct slice identity, const char *location);
 /* A table that the server has left counts until a removal is requested in another one. With
  * `requests` 0, it does not count. */
 bool adopted_has(const struct adopted_keys *keys, uint64_t key, uint64_t requests);
+/* A full list forgets its oldest key. */
 void adopted_add(struct adopted_keys *keys, uint64_t key);
 void adopted_remove(struct adopted_keys *keys, uint64_t key);
 void adopted_leave_all(struct adopted_keys *keys, uint64_t requests);

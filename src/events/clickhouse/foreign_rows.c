@@ -15,7 +15,7 @@
 static int count_rows(const struct foreign_search *s, const char *condition, bool gaps,
                       int64_t *count, struct err *e)
 {
-    struct script script = {.target = s->target, .cancel = s->cancel, .unchecked = true};
+    struct script script = {.target = s->target, .cancel = s->cancel, .skip_table_check = true};
 
     buf_printf(&script.sql,
                "SELECT count() AS n FROM (SELECT 1 FROM " TABLE_NAME

@@ -86,7 +86,7 @@ static void disconnect(struct script *s)
 {
     clickhouse_free(s->connection);
     s->connection = NULL;
-    s->checked = false;
+    s->table_verified = false;
 }
 
 /* An external table is checked once for each connection. */
@@ -98,18 +98,18 @@ static bool open_connection(struct script *s)
     }
     s->connection->timeout_ms = s->timeout_ms;
     s->connection->response_bytes_max = s->output_bytes_max;
-    if (!s->checked && spans_shards(s->target)) {
-        s->checked = shards_check(s, &s->result);
-        return s->checked;
+    if (!s->table_verified && spans_shards(s->target)) {
+        s->table_verified = shards_check(s, &s->result);
+        return s->table_verified;
     }
     if (!spans_shards(s->target) && clickhouse_check_is_outdated(s->connection)) {
-        s->checked = false;
+        s->table_verified = false;
     }
-    if (s->checked || s->unchecked || s->target->embedded) {
+    if (s->table_verified || s->skip_table_check || s->target->embedded) {
         return true;
     }
-    s->checked = clickhouse_recheck_table(s->connection, s->cancel, &s->result);
-    return s->checked;
+    s->table_verified = clickhouse_recheck_table(s->connection, s->cancel, &s->result);
+    return s->table_verified;
 }
 
 /* The check names the shard that a statement has lost. */
@@ -117,7 +117,7 @@ static void find_culprit(struct script *s)
 {
     struct sink_result result;
 
-    if (s->checked && (s->result.code == 0 || shards_may_have_failed(s->result.code)) &&
+    if (s->table_verified && (s->result.code == 0 || shards_may_have_failed(s->result.code)) &&
         !shards_check(s, &result)) {
         s->result = result;
     }
@@ -258,9 +258,9 @@ static bool shard_is_adopted(struct script *s)
     if (s->failed || !script_may(s, s->use) || s->target->embedded) {
         return !s->failed;
     }
-    s->checked = s->checked && !s->unchecked;
+    s->table_verified = s->table_verified && !s->skip_table_check;
     if (open_connection(s) &&
-        (s->checked || clickhouse_inspect_table(s->connection, s->cancel, &s->result))) {
+        (s->table_verified || clickhouse_inspect_table(s->connection, s->cancel, &s->result))) {
         s->replicated |= s->connection->replicated;
         return s->connection->adopted;
     }
@@ -337,7 +337,7 @@ void script_reset(struct script *s, bool keep_connection)
                          .cancel = s->cancel,
                          .job = s->job,
                          .connection = s->connection,
-                         .checked = s->checked};
+                         .table_verified = s->table_verified};
 }
 
 void script_end(struct script *s)

@@ -34,9 +34,9 @@ struct script {
     unsigned timeout_ms;       /* 0: 110 s */
     uint64_t output_bytes_max; /* 0: 1 MiB */
     bool verbatim;             /* the SQL names another format, so the caller validates it */
-    bool unchecked;    /* skips the check of an external table, which could create or adopt it */
-    bool same_replica; /* as the latest statement that has read a table */
-    bool outer;        /* on a shard, `q` means the views of all shards instead of its own */
+    bool skip_table_check;     /* of an external table; the check could create or adopt it */
+    bool same_replica;         /* as the latest statement that has read a table */
+    bool outer; /* on a shard, `q` means the views of all shards instead of its own */
 
     struct buf sql; /* of the next statement, up to 256 KiB; sending clears it */
     /* The last result as JSONEachRow, with 64-bit integers unquoted and strings byte for byte. It
@@ -49,8 +49,8 @@ struct script {
 
     struct clickhouse *connection;
     struct arena arguments;
-    bool checked;
-    bool replicated; /* some statement has found events_v2 to be */
+    bool table_verified; /* on this connection; if false, the next statement checks it */
+    bool replicated;     /* some statement has found events_v2 to be */
 };
 
 /* Sends s->sql. */

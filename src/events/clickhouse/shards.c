@@ -86,7 +86,7 @@ static struct script script_like(const struct script *like, unsigned index)
     return (struct script){.target = shard_at(like->target, index),
                            .cancel = like->cancel,
                            .timeout_ms = MIN(timeout_ms, CHECK_MS),
-                           .unchecked = like->unchecked};
+                           .skip_table_check = like->skip_table_check};
 }
 
 /* Asks a shard at its URL. Only a table that has passed its check is remembered. */
@@ -101,7 +101,7 @@ static bool ask_shard(const struct script *like, unsigned index, int64_t *table,
     if (s.failed) {
         return fail(r, "%s", s.result.text);
     }
-    if (!s.unchecked) {
+    if (!s.skip_table_check) {
         s.target->shards->tables[index] = *table;
     }
     return *table != 0 || fail(r, "shard %u: it has no table " EVENTS_TABLE, index + 1);
@@ -112,7 +112,7 @@ static unsigned ask_cluster(struct script *s, int64_t tables[SHARDS_MAX])
 {
     unsigned count = 0;
 
-    s->unchecked = true;
+    s->skip_table_check = true;
     script_run(s,
                "SELECT id FROM cluster('%s', view(" TABLE_ID ")) ORDER BY _shard_num"
                " SETTINGS skip_unavailable_shards = 0",

@@ -38,7 +38,7 @@ int gap_filter_step(struct job *job, struct err *e)
         return 0;
     }
     s->output_bytes_max = (uint64_t)PAGE_ROWS * ROW_BYTES_MAX;
-    s->unchecked = true;
+    s->skip_table_check = true;
     buf_put_cstr(&s->sql, "SELECT uuid, event_id FROM " TABLE_NAME " WHERE (0");
     int r = store_put_gaps(job->db, &s->sql, e);
     buf_printf(&s->sql, ") AND event_id > %lld ORDER BY event_id LIMIT %d SETTINGS final = 0",

@@ -107,7 +107,7 @@ static bool ask(struct lookup *l, struct capture_event **event, size_t count)
     struct script *s = &l->script;
 
     s->timeout_ms = l->batch->lookup_required ? LOOKUP_MS : GAP_LOOKUP_MS;
-    s->unchecked = !l->batch->lookup_required;
+    s->skip_table_check = !l->batch->lookup_required;
     buf_put_cstr(&s->sql, "SELECT uuid, min(event_id) AS id FROM " TABLE_NAME " WHERE project = ");
     statement_put_string(&s->sql, slice_cstr(l->batch->project->name));
     for (size_t i = 0; i < count; i++) {

@@ -185,7 +185,11 @@ int person_tables_check(struct person_sender *sender, struct err *e)
         r = find_tables(sender, &resend.target, e);
         sender->adopted = sender->adopted && script_is_adopted(s);
     }
-    resend.target ^= !sender->adopted;
+    /* Deleted persons are not sent to tables that are not adopted. Those count as another target,
+     * so that adopting them sends all persons again. */
+    if (!sender->adopted) {
+        resend.target ^= 1;
+    }
     if (r == 0 && !s->target->embedded && s->target->shards == NULL && !sender->has_views) {
         /* Event delivery may not have created these yet, or an operator may own them. */
         (void)run_all(s, create_events_view, e);

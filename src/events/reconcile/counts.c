@@ -15,12 +15,13 @@
 #define UNDELIVERED_MAX 8000 /* their IDs fit in one statement */
 #define REPLICA_LAG_MS  2000 /* a statement on all shards refuses replicas that lag a second */
 
+/* One project and day. */
 struct cell {
     int64_t events, revisions, oldest_day, changed, first_id, missing; /* in SQLite */
     bool resent, has_copies, has_expired;
     struct delivered_day found;
     int64_t first_live_id; /* of those found; a tombstone can be on another day than its event */
-    bool explained;
+    bool explained;        /* the operator has caused the shortfall, so it is no loss */
 };
 
 struct page {
@@ -30,7 +31,7 @@ struct page {
     size_t undelivered_count;
     struct sql_list projects;
     bool replaced_are_gone; /* in all windows */
-    bool unsettled;         /* a surplus in this window could not be adopted */
+    bool unsettled;         /* a surplus in this window may be transient */
     size_t saved;           /* projects */
     int64_t project[PAGE_PROJECTS];
     struct cell cell[PAGE_PROJECTS * WINDOW_DAYS]; /* by project, and then by day */
@@ -101,20 +102,23 @@ static int read_expected(struct page *page, struct err *e)
 {
     struct pass *p = page->pass;
     struct sqlite3 *db = p->job->db;
-    const struct sql_arg after = SQL_INT(page->projects.last), limit = SQL_INT(PAGE_PROJECTS);
+    const struct sql_arg after = NAMED_INT(":after", page->projects.last);
+    const struct sql_arg projects = NAMED_INT(":projects", PAGE_PROJECTS);
     int r = db_exec(db, "BEGIN", e);
 
-    r = r != 0 ? r : pass_list(p, "{{ID ranges}}", SQL_ARGS(after, limit), &page->projects, e);
+    r = r != 0 ? r : pass_list(p, "{{ID ranges}}", SQL_ARGS(after, projects), &page->projects, e);
     memset(page->cell, 0, (size_t)cell_count(page) * sizeof *page->cell);
     if (r == 0) {
         r = pass_each(db, "{{expected}}",
-                      SQL_ARGS(after, limit, SQL_INT(page->first_day), SQL_INT(WINDOW_DAYS)),
+                      SQL_ARGS(after, projects, NAMED_INT(":first_day", page->first_day),
+                               NAMED_INT(":days", WINDOW_DAYS)),
                       add_expected, page, e);
     }
     if (r == 0) {
         buf_clear(&page->undelivered);
         page->undelivered_count = 0;
-        r = pass_each(db, "{{undelivered IDs}}", SQL_ARGS(after, limit, SQL_INT(UNDELIVERED_MAX)),
+        r = pass_each(db, "{{undelivered IDs}}",
+                      SQL_ARGS(after, projects, NAMED_INT(":limit", UNDELIVERED_MAX)),
                       add_undelivered, page, e);
     }
     if (r == 0) {
@@ -178,7 +182,8 @@ static int remove_replaced(struct page *page, struct err *e)
     }
     page->replaced_are_gone = true;
     do {
-        r = pass_list(p, "{{resent ranges}}", SQL_ARGS(SQL_INT(ranges.last)), &ranges, e);
+        r = pass_list(p, "{{resent ranges}}", SQL_ARGS(NAMED_INT(":after", ranges.last)), &ranges,
+                      e);
         for (bool found = ranges.count != 0; r == 0 && found; removed |= found) {
             pass_put(p, "{{find replaced events}}", SQL_VALUES({"page", .text = &ranges.text}));
             found = duplicates_delete(p->s);
@@ -215,10 +220,11 @@ static int explain(struct page *page, struct err *e)
 /* ---- saving ---- */
 
 /* The part of a surplus that is added to the expected events. */
-static int64_t adopt_surplus(struct page *page, const struct cell *c, int64_t surplus)
+static int64_t surplus_to_expect(struct page *page, const struct cell *c, int64_t surplus)
 {
     const struct pass *p = page->pass;
 
+    ensure(surplus > 0);
     /* It may be of undelivered events that the list has left out, or of rows that another replica
      * has already deleted. */
     if (page->undelivered_count == UNDELIVERED_MAX ||
@@ -236,10 +242,15 @@ static int64_t adopt_surplus(struct page *page, const struct cell *c, int64_t su
 /* True if no second copy can have gone since the count, or be about to. */
 static bool copies_are_settled(const struct pass *p)
 {
-    return p->adopted && !p->deletions.any_running && p->copy_deletions % 2 == 0 &&
-           p->copy_deletions == duplicates_deletions;
+    /* The counter rises before and after each deletion of copies. */
+    bool was_deleting = p->copy_deletions % 2 == 1;
+    bool has_deleted_since = p->copy_deletions != duplicates_deletions;
+
+    return p->adopted && !p->deletions.any_running && !was_deleting && !has_deleted_since;
 }
 
+/* Makes SQLite expect what was found. The same transaction records the difference and the day's
+ * state, so a difference is neither forgotten nor counted twice. */
 static int save_cell(struct page *page, struct store *s, int offset, struct err *e)
 {
     const struct cell *c = &page->cell[page->saved * WINDOW_DAYS + (size_t)offset];
@@ -253,34 +264,39 @@ static int save_cell(struct page *page, struct store *s, int offset, struct err 
     change.first_id = p->adopted && c->first_live_id != 0 ? c->first_live_id : INT64_MAX;
     change.last_id = p->adopted ? change.last_id : 0;
     bool suspect =
-        change.events != 0 || change.revisions != 0 || (p->restarted && c->found.events != 0);
+        change.events != 0 || change.revisions != 0 || (p->recheck_all && c->found.events != 0);
     if (!suspect && c->changed == 0 && !c->has_copies) {
         return 0;
     }
     if (change.events > 0) {
-        change.events = adopt_surplus(page, c, change.events);
+        change.events = surplus_to_expect(page, c, change.events);
         p->expired_returned |= c->has_expired && change.events > 0;
     }
-    const struct sql_arg project = SQL_INT(page->project[page->saved]), day = SQL_INT(change.day);
-    int r = sql_numbers(store_db(s),
-                        "SELECT (SELECT copies FROM delivered_days WHERE project = ?1 AND day = ?2)"
-                        " FROM projects WHERE id = ?1",
-                        SQL_ARGS(project, day), &copies, e);
+    const struct sql_arg project = NAMED_INT(":project", page->project[page->saved]);
+    const struct sql_arg day = NAMED_INT(":day", change.day);
+    int r = pass_each(store_db(s), "{{copies being deleted}}", SQL_ARGS(project, day),
+                      pass_copy_numbers, &copies, e);
     if (r != 0 || copies < 0) {
         return r;
     }
     int64_t shortfall = MAX(-change.events, 0), gone = MAX(shortfall - copies, 0);
     copies = copies_are_settled(p) ? 0 : MAX(copies - shortfall, 0);
+    ensure(gone <= shortfall && copies >= 0);
+    /* delivered_save counts as one more change. Deliveries since the snapshot stay counted, so the
+     * next pass compares the day again. */
+    int64_t changes_seen = c->changed + 1;
     r = delivered_save(s, project.number, &change, e);
     if (r == 0) {
         r = pass_each(store_db(s), "{{save the comparison}}",
-                      SQL_ARGS(project, day, SQL_INT(change.events), SQL_INT(c->changed + 1),
-                               SQL_INT(suspect && p->adopted), SQL_INT(copies)),
+                      SQL_ARGS(project, day, NAMED_INT(":surplus", change.events),
+                               NAMED_INT(":changes_seen", changes_seen),
+                               NAMED_INT(":is_suspect", suspect && p->adopted),
+                               NAMED_INT(":copies_left", copies)),
                       NULL, NULL, e);
     }
     if (r == 0 && gone != 0) {
         r = pass_each(store_db(s), c->explained ? "{{save a removal}}" : "{{save a loss}}",
-                      SQL_ARGS(project, day, SQL_INT(gone)), NULL, NULL, e);
+                      SQL_ARGS(project, day, NAMED_INT(":gone", gone)), NULL, NULL, e);
         p->went_back |= !c->explained && sqlite3_changes(store_db(s)) != 0;
     }
     return r;

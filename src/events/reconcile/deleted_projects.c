@@ -1,4 +1,5 @@
 /* Finds the rows of deleted projects, and deletes them again if they are certain to be theirs. */
+#include "base/ensure.h"
 #include "base/log.h"
 #include "events/cleanup/deleter.h"
 #include "events/reconcile/pass.h"
@@ -8,7 +9,7 @@
 static const struct problem_kind unadopted = REVIEW_KIND(adoption_remedy);
 static const struct problem_kind uncertain = REVIEW_KIND(decision_remedy);
 
-#define LOCATION(p) SQL_INT(clickhouse_location_hash((p)->s->target))
+#define LOCATION(p) NAMED_INT(":location", clickhouse_location_hash((p)->s->target))
 
 /* ---- finding ---- */
 
@@ -24,8 +25,10 @@ struct finding {
 static int mark_gone(const struct finding *f, struct slice rows, int64_t after, int64_t last,
                      struct err *e)
 {
+    ensure(f->pass->adopted);
     return pass_each(f->db, "{{mark projects as seen gone}}",
-                     SQL_ARGS(LOCATION(f->pass), SQL_TEXT(rows), SQL_INT(after), SQL_INT(last)),
+                     SQL_ARGS(LOCATION(f->pass), NAMED_TEXT(":found", rows),
+                              NAMED_INT(":after", after), NAMED_INT(":through", last)),
                      NULL, NULL, e);
 }
 
@@ -39,16 +42,17 @@ static int judge_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
     bool certain = sqlite3_column_int(row, CERTAIN) != 0;
 
     if (p->adopted && (certain || p->decision == DECISION_DELETE)) {
-        int r = pass_each(
-            f->db, "{{mark a project as returned}}",
-            SQL_ARGS(LOCATION(p), SQL_INT(project), SQL_INT(sqlite3_column_int64(row, LAST_ID))),
-            NULL, NULL, e);
+        int r = pass_each(f->db, "{{mark a project as returned}}",
+                          SQL_ARGS(NAMED_INT(":project", project),
+                                   NAMED_INT(":last_found_id", sqlite3_column_int64(row, LAST_ID))),
+                          NULL, NULL, e);
 
+        /* The same mark makes a project certain that the operator has decided on. */
         return r != 0 ? r : mark_gone(f, SLICE("[]"), project - 1, project, e);
     }
     if (p->adopted && p->decision == DECISION_KEEP) {
         return pass_each(f->db, "{{keep a project's events}}",
-                         SQL_ARGS(LOCATION(p), SQL_INT(project)), NULL, NULL, e);
+                         SQL_ARGS(NAMED_INT(":project", project)), NULL, NULL, e);
     }
     p->awaits_adoption |= certain;
     p->keeps_projects = true;
@@ -64,8 +68,9 @@ static int save_finding(void *ctx, struct store *s, struct err *e)
     struct finding *f = ctx;
 
     f->db = store_db(s);
-    int r = pass_each(f->db, "{{projects with rows}}",
-                      SQL_ARGS(LOCATION(f->pass), SQL_TEXT(f->rows)), judge_project, f, e);
+    int r =
+        pass_each(f->db, "{{projects with rows}}",
+                  SQL_ARGS(LOCATION(f->pass), NAMED_TEXT(":found", f->rows)), judge_project, f, e);
     if (r == 0 && f->pass->adopted && f->has_all_days) {
         r = mark_gone(f, f->rows, f->after, f->last, e);
     }
@@ -110,10 +115,10 @@ int deleted_projects_find(struct pass *p, int64_t first_day, struct err *e)
     do {
         int64_t after = page.last;
 
-        r = pass_list(
-            p, "{{deleted projects}}",
-            SQL_ARGS(LOCATION(p), SQL_INT(after), SQL_INT(first_day), SQL_INT(!p->adopted)), &page,
-            e);
+        r = pass_list(p, "{{deleted projects}}",
+                      SQL_ARGS(NAMED_INT(":after", after), NAMED_INT(":first_day", first_day),
+                               NAMED_INT(":also_unfinished", !p->adopted)),
+                      &page, e);
         r = r != 0 || page.count == 0 ? r : search_page(p, &page, after, first_day, e);
     } while (r == 0 && page.count != 0);
     buf_free(&page.text);
@@ -144,7 +149,7 @@ static int read_purge(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return 1;
 }
 
-/* A later project can have the same ID. Its persons' versions are above finished_ms. */
+/* A later project can have the same name. Its persons' versions are above finished_ms. */
 static int keep_later_rows(void *ctx, const char *table, struct buf *condition, struct err *e)
 {
     const struct purge *t = ctx;
@@ -168,6 +173,7 @@ int deleted_projects_purge(struct pass *p, struct err *e)
         const struct deletion deletion = {
             {REMOVAL_PROJECT, t.project}, tables, &t.condition, keep_later_rows, .ctx = &t};
 
+        ensure(p->adopted && t.below_id > 0); /* a later project's events are out of reach */
         p->s->use = USE_DELETE;
         r = deleter_run(p->job, &deletion, e);
     }

@@ -13,7 +13,7 @@
         "deletion_needs_review", "The deletion of events is waiting for review", remedy, false \
     }
 
-/* The mutations that delete events. */
+/* ClickHouse's own mutations (ALTER TABLE) that delete events. */
 struct direct_deletions {
     int64_t latest;   /* of the operator's; a later one has a higher number */
     bool running;     /* one of the operator's */
@@ -21,12 +21,19 @@ struct direct_deletions {
     bool replicated;
 };
 
-/* What SQLite has recorded of the last complete pass. */
+struct compared_table {
+    int64_t location; /* clickhouse_location_hash, or 0 if no pass has recorded one */
+    bool adopted;
+};
+
+/* What SQLite has recorded of the last pass that finished counting. */
 struct position {
     int64_t started_s; /* of ClickHouse */
     int64_t deletion;  /* the latest direct deletion that it covered */
-    int64_t table;     /* the hash of its location, negated if the table was not adopted */
-    bool is_resending, has_reviews;
+    struct compared_table table;
+    /* These two describe the present. */
+    bool is_resending; /* the outbox has deletions that were already applied once */
+    bool has_reviews;  /* a day needs review */
 };
 
 struct pass {
@@ -35,8 +42,8 @@ struct pass {
     struct position before;
     enum review_decision decision;
     bool adopted;      /* the table is; otherwise the pass repairs nothing */
-    bool moved;        /* the last complete pass compared another table */
-    bool restarted;    /* since the last complete pass */
+    bool moved;        /* `before` has another table, or another state of adoption */
+    bool recheck_all;  /* each compared day with events becomes suspect, even if it agrees */
     bool is_drill;     /* restored and not resumed, so this may be a copy of ClickHouse */
     int64_t started_s; /* of ClickHouse */
     struct direct_deletions deletions; /* when the pass began */

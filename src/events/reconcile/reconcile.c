@@ -1,5 +1,47 @@
-/* The job decides when to make a pass, and which days it compares. A pass saves its position last,
- * so one that is interrupted is repeated. */
+/* Compares ClickHouse with what it has confirmed. A ClickHouse that was restored or damaged may lack
+ * events, and may again have rows that somebody deleted. This job reports the first, and repeats
+ * the recorded requests for the second. It makes up no request, and removes nothing from a table
+ * that is not adopted (clickhouse/adoption.h).
+ *
+ * A "mutation" in SQLite is the deletion or correction of one event, numbered by its revision.
+ *
+ * The steps of a pass, and what follows a crash in each:
+ *
+ * 1. Choose the days (`compare`): those whose parts or expected counts have changed, or all days
+ *    after a change of table or on request. Nothing is stored. A request and the operator's
+ *    decision are only in memory, so their caller must repeat them.
+ * 2. Look for rows of deleted projects, and mark those projects as `returned` (deleted_projects.c).
+ *    The mark stays until step 6 has ended, and marking again changes nothing.
+ * 3. Count each project's events on those days (counts.c). One transaction records a difference as
+ *    lost, removed by the operator or returned, corrects the expected count, and makes the day
+ *    suspect. The checksum of a day's parts is stored after its last project. So a crash counts
+ *    unfinished days again, and finds no difference where one is already recorded. A surplus
+ *    that may be transient is left to a later pass. This step also deletes the first copy of a lost
+ *    event that has returned after it was accepted again.
+ * 4. Save the position: which table this was, when ClickHouse started, and the operator's latest
+ *    deletion. After a crash before that, the next pass sees the same change of table or restart.
+ *    After a loss, this step also has the persons sent again and the sessions checked. That need is
+ *    only in memory: after a crash or an error between steps 3 and 4, just the loss is on record.
+ * 5. Search the suspect days (repairs.c). A day's state advances only after the repairs are
+ *    committed, so a crash repeats the project's search. A repair that is queued is not queued
+ *    again. This step also continues between passes.
+ * 6. After the pass, delete the rows of one marked project, and then clear its mark. A crash
+ *    repeats the deletion, which is bounded by the project's event IDs.
+ *
+ * Each project's day is in one of four states, in delivered_days.suspect:
+ *
+ *   checked          Nothing is left to search for. The day may still have an open loss.
+ *   check mutations  Step 3 sets this, from any state. Step 5 queues the project's lost deletions
+ *                    again, and only reports lost corrections. The day is then `checked`, unless
+ *                    the project has erased users.
+ *   check erasures   Once those deletions are sent and no erasure runs, step 5 looks for erased
+ *                    users, and adds an erasure for each who has returned.
+ *   needs review     That search found events that may have come after their user's erasure. They
+ *                    stay until the operator decides. Every pass sets `check erasures` again.
+ *
+ * In a table that is not adopted, losses are recorded but no state changes: steps 2 and 5 only
+ * report what adoption would delete, and step 6 is left out. While a restored server is paused,
+ * step 2 is left out, and clickhouse/hold.h keeps back every deletion. */
 #include <stdlib.h>
 #include <sys/param.h>
 
@@ -22,11 +64,12 @@ static const struct problem_kind unchecked = {
     "engine_unchecked", "ClickHouse cannot be compared with the acknowledged events",
     "Fix the cause, such as a missing right of `clickhouse_user`. The server retries.", false};
 
+/* Kept between steps, in memory only. */
 struct schedule {
     uint64_t next_pass_ns, probed_ns, resend_until_ns;
     uint64_t compared_all;            /* for the requests up to this one */
     int64_t table_hashes[SHARDS_MAX]; /* at the last probe */
-    bool restarted;
+    bool restarted;                   /* an external ClickHouse has, since the last complete pass */
     /* Of the last complete pass. */
     bool adopted, awaits_adoption, keeps_projects;
     bool searched; /* one has looked for deleted projects */
@@ -39,10 +82,10 @@ static int probe(struct pass *p, struct schedule *schedule, struct err *e)
 {
     struct script *s = p->s;
     uint64_t began_ns = os_clock_mono_ns();
-    bool was_unchecked = s->unchecked;
+    bool was_skipping = s->skip_table_check;
     int r = 0;
 
-    s->unchecked = true; /* checking each shard's table would cost more than the probe */
+    s->skip_table_check = true; /* checking each shard's table would cost more than the probe */
     FOR_EACH_SHARD (s, r == 0) {
         r = pass_send(p, "{{probe}}", NULL, e);
         p->partitioned[nth] = script_column(s, "partitioned") != 0;
@@ -59,7 +102,7 @@ static int probe(struct pass *p, struct schedule *schedule, struct err *e)
             schedule->table_hashes[nth] = script_column(s, "table_hash");
         }
     }
-    s->unchecked = was_unchecked;
+    s->skip_table_check = was_skipping;
     if (r == 0) {
         schedule->probed_ns = began_ns;
     }
@@ -124,9 +167,10 @@ static int compare(struct pass *p, const struct schedule *schedule, bool all, st
         r = read_parts(p, e);
     }
     if (r == 0) {
-        r = pass_each(p->job->db, "{{known days}}", SQL_ARGS(SQL_INT(all)), note_known_day, p, e);
+        r = pass_each(p->job->db, "{{known days}}", SQL_ARGS(NAMED_INT(":all", all)),
+                      note_known_day, p, e);
     }
-    bool searches_all = p->restarted || !p->adopted || schedule->keeps_projects ||
+    bool searches_all = p->recheck_all || !p->adopted || schedule->keeps_projects ||
                         (!schedule->searched && !p->job->env->tiered);
     while (!searches_all && first < DELIVERED_DAYS && !p->days[first].due) {
         first++;
@@ -150,7 +194,35 @@ static int begin_pass(struct pass *p, struct err *e)
     return s->failed ? script_error(s, "", e) : causes_read_deletions(p, &p->deletions, e);
 }
 
-static int save_position(struct pass *p, int64_t table, bool rollback, bool is_first, struct err *e)
+/* SQLite has one number: the location, negated if the table was not adopted. */
+static int64_t encode_table(struct compared_table table)
+{
+    ensure(table.location > 0);
+    return table.adopted ? table.location : -table.location;
+}
+
+static struct compared_table decode_table(int64_t stored)
+{
+    return (struct compared_table){.location = llabs(stored), .adopted = stored > 0};
+}
+
+static bool is_same_table(struct compared_table a, struct compared_table b)
+{
+    return a.location == b.location && a.adopted == b.adopted;
+}
+
+static bool has_moved(const struct pass *p, struct compared_table table)
+{
+    const struct clickhouse_options *target = p->s->target;
+
+    if (p->before.table.location != 0) {
+        return !is_same_table(table, p->before.table);
+    }
+    return !table.adopted || (!target->embedded && target->adoption->moved);
+}
+
+static int save_position(struct pass *p, struct compared_table table, bool rollback, bool is_first,
+                         struct err *e)
 {
     int64_t deletion = p->deletions.latest;
     int r = p->moved ? pass_commit(p, "{{extend open losses}}", NULL, e) : 0;
@@ -159,12 +231,15 @@ static int save_position(struct pass *p, int64_t table, bool rollback, bool is_f
     if (p->deletions.running) {
         deletion = MIN(p->before.deletion, deletion - 1);
     }
-    if (r == 0 && (rollback || deletion != p->before.deletion || table != p->before.table ||
-                   p->started_s > p->before.started_s + 1 || is_first)) {
-        r = pass_commit(p, "{{save the position}}",
-                        SQL_ARGS(SQL_INT(p->started_s), SQL_INT(deletion), SQL_INT(table),
-                                 SQL_INT(rollback), SQL_INT(p->adopted && !p->is_drill)),
-                        e);
+    if (r == 0 &&
+        (rollback || deletion != p->before.deletion || !is_same_table(table, p->before.table) ||
+         p->started_s > p->before.started_s + 1 || is_first)) {
+        r = pass_commit(
+            p, "{{save the position}}",
+            SQL_ARGS(NAMED_INT(":started_s", p->started_s), NAMED_INT(":deletion", deletion),
+                     NAMED_INT(":table", encode_table(table)), NAMED_INT(":rolled_back", rollback),
+                     NAMED_INT(":adopted", p->adopted && !p->is_drill)),
+            e);
         job_wake(JOB_PERSONS);
     }
     return r;
@@ -179,17 +254,17 @@ static int run_pass(struct pass *p, struct schedule *schedule, struct err *e)
     if (r != 0) {
         return r;
     }
-    int64_t table = clickhouse_location_hash(target) * (p->adopted ? 1 : -1);
-    p->moved = p->before.table != 0 ? table != p->before.table
-                                    : !p->adopted || (!target->embedded && target->adoption->moved);
+    struct compared_table table = {.location = clickhouse_location_hash(target),
+                                   .adopted = p->adopted};
+    p->moved = has_moved(p, table);
     bool all = p->moved || for_all > schedule->compared_all;
-    p->restarted = all || schedule->restarted;
+    p->recheck_all = all || schedule->restarted;
     r = compare(p, schedule, all, e);
     p->s->same_replica = false;
     if (p->went_back && p->adopted) {
         session_table_suspect(target->query_table); /* it may still have the lost events */
     }
-    bool rollback = p->went_back || (p->restarted && !target->embedded);
+    bool rollback = p->went_back || (p->recheck_all && !target->embedded);
     if (rollback || p->expired_returned) {
         reconcile_rollbacks++;
         job_wake(JOB_RETENTION);
@@ -218,7 +293,7 @@ static int read_position(void *out, struct sqlite3_stmt *row, struct err *e)
     (void)e;
     *(struct position *)out = (struct position){.started_s = sqlite3_column_int64(row, 0),
                                                 .deletion = sqlite3_column_int64(row, 1),
-                                                .table = sqlite3_column_int64(row, 2),
+                                                .table = decode_table(sqlite3_column_int64(row, 2)),
                                                 .is_resending = sqlite3_column_int(row, 3),
                                                 .has_reviews = sqlite3_column_int(row, 4)};
     return 1;
@@ -264,7 +339,7 @@ int reconcile_step(struct job *job, struct err *e)
     int r = pass_each(job->db, "{{is in use}}", NULL, pass_copy_numbers, &in_use, e);
 
     paused_read(job->env->data, &paused);
-    s->unchecked = paused.on;
+    s->skip_table_check = paused.on;
     p.is_drill = paused_by_restore(&paused);
     if (in_use != 0) {
         r = advance(&p, schedule, asked, e);

@@ -50,7 +50,9 @@ static int search(struct repair *t, const char *sql, struct err *e)
     buf_free(&name);
     return r;
 }
-#define RESULT_ARGS(t) SQL_ARGS(SQL_INT((t)->project), SQL_TEXT(buf_slice(&(t)->pass->s->output)))
+#define RESULT_ARGS(t)                            \
+    SQL_ARGS(NAMED_INT(":project", (t)->project), \
+             NAMED_TEXT(":found", buf_slice(&(t)->pass->s->output)))
 
 static int each_page(struct repair *t, const char *records, repair_fn *fn, struct err *e)
 {
@@ -59,7 +61,8 @@ static int each_page(struct repair *t, const char *records, repair_fn *fn, struc
     t->page.last = 0;
     do {
         r = pass_list(t->pass, records,
-                      SQL_ARGS(SQL_INT(t->project), SQL_INT(t->page.last), SQL_INT(PAGE_ROWS)),
+                      SQL_ARGS(NAMED_INT(":project", t->project), NAMED_INT(":after", t->page.last),
+                               NAMED_INT(":limit", PAGE_ROWS)),
                       &t->page, e);
         r = r != 0 || t->page.count == 0 ? r : fn(t, e);
     } while (r == 0 && t->page.count == PAGE_ROWS);
@@ -86,7 +89,7 @@ static int each_project(struct pass *p, const char *next, repair_fn *fn, struct 
     do {
         struct repair t = {.pass = p};
 
-        r = pass_each(p->job->db, next, SQL_ARGS(SQL_INT(after)), read_project, &t, e);
+        r = pass_each(p->job->db, next, SQL_ARGS(NAMED_INT(":after", after)), read_project, &t, e);
         r = r != 0 || t.project == 0 ? r : fn(&t, e);
         after = t.project;
         buf_free(&t.page.text);
@@ -96,11 +99,13 @@ static int each_project(struct pass *p, const char *next, repair_fn *fn, struct 
 
 /* ---- deletions and corrections ---- */
 
+/* mutation_resend skips a correction, and a deletion that is already queued. */
 static int resend(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct repair *t = ctx;
-    int r = mutation_resend(t->store, sqlite3_column_int64(row, 0), e);
 
+    ensure(t->pass->adopted);
+    int r = mutation_resend(t->store, sqlite3_column_int64(row, 0), e);
     t->pass->resent |= r > 0;
     return r < 0 ? r : 0;
 }
@@ -129,7 +134,7 @@ static int check_mutations(struct repair *t, struct err *e)
 
     return r != 0 ? r
                   : pass_commit(t->pass, "{{end the check of mutations}}",
-                                SQL_ARGS(SQL_INT(t->project)), e);
+                                SQL_ARGS(NAMED_INT(":project", t->project)), e);
 }
 
 /* ---- erased users ---- */
@@ -137,9 +142,13 @@ static int check_mutations(struct repair *t, struct err *e)
 static int add_erasure(void *ctx, struct store *s, struct err *e)
 {
     const struct repair *t = ctx;
-    const struct sql_arg project = SQL_INT(t->project), hash = SQL_UUID(&t->user.hash);
+    const struct sql_arg project = NAMED_INT(":project", t->project);
+    const struct sql_arg hash = NAMED_UUID(":hash", &t->user.hash);
+
+    ensure(t->pass->adopted && t->user.has_returned);
     int r = pass_each(store_db(s), "{{add an erasure}}",
-                      SQL_ARGS(project, hash, SQL_INT(ERASURE_DELIVERED)), NULL, NULL, e);
+                      SQL_ARGS(project, hash, NAMED_INT(":first_step", ERASURE_DELIVERED)), NULL,
+                      NULL, e);
 
     return r != 0
                ? r
@@ -155,8 +164,9 @@ static int end_user(struct repair *t, struct err *e)
 
     if (p->adopted && is_uncertain && p->decision == DECISION_KEEP) {
         r = pass_commit(p, "{{keep the user's events}}",
-                        SQL_ARGS(SQL_INT(t->project), SQL_UUID(&t->user.hash),
-                                 SQL_INT(t->user.first_uncertain_id)),
+                        SQL_ARGS(NAMED_INT(":project", t->project),
+                                 NAMED_UUID(":hash", &t->user.hash),
+                                 NAMED_INT(":first_kept_id", t->user.first_uncertain_id)),
                         e);
         is_uncertain = false;
     }
@@ -181,10 +191,10 @@ static int read_erased_row(struct repair *t, struct slice row, struct err *e)
     }
     t->user.hash = hash;
     t->user.last_id = statement_number(row, "event_id");
-    int r = pass_each(
-        t->pass->job->db, "{{is outdated}}",
-        SQL_ARGS(SQL_INT(t->project), SQL_UUID(&uuid), SQL_INT(statement_number(row, "newest"))),
-        pass_copy_numbers, &outdated, e);
+    int r = pass_each(t->pass->job->db, "{{is outdated}}",
+                      SQL_ARGS(NAMED_INT(":project", t->project), NAMED_UUID(":uuid", &uuid),
+                               NAMED_INT(":newest_found", statement_number(row, "newest"))),
+                      pass_copy_numbers, &outdated, e);
     if (r != 0 || outdated != 0) {
         return r;
     }
@@ -234,7 +244,9 @@ static int check_erasures(struct repair *t, struct err *e)
 
     return r != 0 ? r
                   : pass_commit(t->pass, "{{end the check of erasures}}",
-                                SQL_ARGS(SQL_INT(t->project), SQL_INT(t->uncertain)), e);
+                                SQL_ARGS(NAMED_INT(":project", t->project),
+                                         NAMED_INT(":uncertain_events", t->uncertain)),
+                                e);
 }
 
 /* ---- a table that is not adopted ---- */

@@ -58,7 +58,7 @@ static int update(struct job *job, struct progress *p, struct err *e)
     bool may_write = hold_of(s->target, USE_WRITE) == HOLD_NONE;
 
     s->use = USE_READ;
-    s->unchecked = !may_write;
+    s->skip_table_check = !may_write;
     if (!script_run(s, "SELECT 1 AS n") || !may_write) {
         return 0;
     }

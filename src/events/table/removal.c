@@ -62,7 +62,7 @@ bool removal_run(struct script *s, const struct removal *removal)
 
     ensure(!spans_shards(s->target) && s->sql.len == 0);
     check_request(s, removal->request, why);
-    s->checked = false;
+    s->table_verified = false;
     if (!script_require_adopted(s)) {
         return false;
     }

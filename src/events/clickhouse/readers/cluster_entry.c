@@ -18,7 +18,7 @@ static struct slice host_of(const char *url)
 int cluster_entry_put(struct buf *out, const struct clickhouse_options *all, struct slice secret,
                       struct err *e)
 {
-    struct script s = {.target = all, .timeout_ms = PORT_MS, .unchecked = true};
+    struct script s = {.target = all, .timeout_ms = PORT_MS, .skip_table_check = true};
     char derived[2 * SHA256_LEN + 1];
 
     if (!reader_cluster_secret(secret, derived)) {

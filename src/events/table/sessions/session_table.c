@@ -270,9 +270,11 @@ void session_table_read(struct query_table *t, const struct session_period *peri
     if (!has_columns(t)) {
         return;
     }
-    struct reading r = {
-        .s = {.target = t->target, .cancel = cancel, .timeout_ms = PLAN_MS, .unchecked = true},
-        .usable = true};
+    struct reading r = {.s = {.target = t->target,
+                              .cancel = cancel,
+                              .timeout_ms = PLAN_MS,
+                              .skip_table_check = true},
+                        .usable = true};
     out->deletions = count_deletions(t, period->project);
     FOR_EACH_SHARD (&r.s, !r.s.failed) {
         read_shard(&r, period, out);
