@@ -27,7 +27,7 @@ static const struct problem_kind kept = {
     .code = "query_table_unused",
     .title = "An unused table is kept, because dropping it could lose events",
     .remedy = "Do what the detail says, or drop the table if you need nothing in it. See \"Kept "
-              "tables\" in docs/operations/events-table.md."};
+              "tables\" in docs/operations/table-migration.md."};
 
 /* Each shard has problems of its own. */
 static const char *subject(const struct query_table *t, const char *what, char out[SUBJECT_BYTES])

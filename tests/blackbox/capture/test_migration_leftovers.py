@@ -30,7 +30,7 @@ def notes(site):
 
 
 def insert_missing(site, table):
-    manual = (ROOT / "docs/operations/events-table.md").read_text()
+    manual = (ROOT / "docs/operations/table-migration.md").read_text()
     site.sql(re.search(r"INSERT INTO [^`]*", manual)[0].replace("events_v2_next", table))
     wait_for(lambda: table not in site.tables())
 
