@@ -11,7 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from pathlib import Path
 from typing import Any, Iterable, Iterator
 
@@ -24,9 +24,13 @@ UNITS = {
     "BYTES": [(1 << 50, " PiB"), (1 << 40, " TiB"), (1 << 30, " GiB"), (1 << 20, " MiB"), (1 << 10, " KiB")],
     "MS": [(86_400_000, " d"), (3_600_000, " h"), (60_000, " min"), (1000, " s"), (1, " ms")],
 }
+SHARED_OPTIONS = ["--data", "--config", "--url", "--token-file", "--retry", "--timeout", "--json", "--help"]
+# An option in a help text: its name, its argument, and its meaning with any continuation lines.
+OPTION = re.compile(r"^  (--[\w-]+)( \S+|)  +(.+(?:\n {6,}\S.*)*)\n", re.M)
 
 Row = list[str]
 Object = dict[str, Any]
+Option = tuple[str, ...]
 
 
 def output_of(*command: str | Path) -> str:
@@ -71,16 +75,33 @@ def code(values: Iterable[object], separator: str = ", ") -> str:
     return separator.join(f"`{value if isinstance(value, str) else json.dumps(value)}`" for value in values)
 
 
+def shared_options(help_texts: Iterable[str]) -> list[Option]:
+    """Find the most common argument and meaning of each shared option."""
+    counts = Counter(option for text in help_texts for option in OPTION.findall(text))
+    return [next(option for option, _ in counts.most_common() if option[0] == name) for name in SHARED_OPTIONS]
+
+
+def command_section(name: str, help_text: str, shared: list[Option]) -> Iterator[str]:
+    options = OPTION.findall(help_text)
+    accepted = [option[0] for option in shared if option in options]
+    text = OPTION.sub(lambda found: "" if found.groups() in shared else found[0], help_text)
+    text = re.sub(r"\n{3,}", "\n\n", text).rstrip()
+    yield f"## tallyman {name}".rstrip()
+    yield f"```text\n{text}\n```"
+    if accepted:
+        yield f"[Shared options](#shared-options): {'all' if accepted == SHARED_OPTIONS else code(accepted)}."
+
+
 def commands_page(program: Path, handwritten: list[Row], operations: list[Object]) -> Iterator[str]:
     names = {name for name, in handwritten}
     names.update(operation["x-command"] for operation in operations if operation.get("x-command"))
-    seen = set()
+    names_by_help: dict[str, str] = {}
     for name in ["", *sorted(names)]:
-        text = output_of(program, *name.split(), "--help").rstrip()
-        if text not in seen:
-            seen.add(text)
-            yield f"## tallyman {name}".rstrip()
-            yield f"```text\n{text}\n```"
+        names_by_help.setdefault(output_of(program, *name.split(), "--help"), name)
+    shared = shared_options(names_by_help)
+    yield table(["Option", "Meaning"], ([f"`{name}{argument}`", meaning] for name, argument, meaning in shared))
+    for help_text, name in names_by_help.items():
+        yield from command_section(name, help_text, shared)
 
 
 def quantity(number: int, kind: str) -> str:
