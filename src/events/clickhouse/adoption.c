@@ -105,7 +105,12 @@ void adopted_parse(struct adopted_keys *keys, const char *text)
         if (*end != ':') {
             return;
         }
-        keys->item[keys->count++] = (struct adopted_key){key, strtoull(end + 1, &end, 16)};
+        const char *digits = end + 1;
+        uint64_t left_at = strtoull(digits, &end, 16);
+        if (end == digits || (*end != ' ' && *end != '\n')) {
+            return;
+        }
+        keys->item[keys->count++] = (struct adopted_key){key, left_at};
     }
 }
 
