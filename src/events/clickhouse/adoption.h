@@ -4,14 +4,15 @@
  * A table is in one of three states:
  *
  *   not adopted  None of its keys is listed. Removals wait for `tallyman sinks adopt`.
- *   adopted      A key is listed with a `left_at` of 0. The server created the table, found it empty
- *                as its first, took it by `takes_first`, or the operator adopted it.
+ *   adopted      A key is listed with a `left_at` of 0. The server created the table, found it
+ *                empty as its first, took it by `takes_first`, or the operator adopted it.
  *   left         The server has since adopted another table. `left_at` has the checksum of the
  *                requests at the start of that run. While a start finds the same checksum, the
  *                table is adopted again without a command. Otherwise it counts as not adopted.
  *
  * For example, a start with a misspelt database creates and adopts a table there. After the setting
- * is corrected, the real table is adopted again, unless a correction, a deletion or a change of retention came in between.
+ * is corrected, the real table is adopted again, unless a correction, a deletion or a change of
+ * retention came in between.
  *
  * clickhouse_identity.c makes these changes, and replaces the file of the list atomically. */
 #ifndef CLICKHOUSE_ADOPTION_H
@@ -40,7 +41,8 @@ int adoption_open(const struct clickhouse_options *target, struct sqlite3 *db,
 #define ADOPTED_HEADING "adopted"
 #define ADOPTED_MAX     128
 
-/* A table is known by several keys, each a hash of one way to identify it: its UUID, or the location that its replicas share. */
+/* A table is known by several keys, each a hash of one way to identify it: its UUID, or the
+ * location that its replicas share. */
 struct adopted_keys {
     size_t count;
     struct adopted_key {

@@ -1,7 +1,7 @@
-/* Compares ClickHouse with what it has confirmed. A ClickHouse that was restored or damaged may lack
- * events, and may again have rows that somebody deleted. This job reports the first, and repeats
- * the recorded requests for the second. It makes up no request, and removes nothing from a table
- * that is not adopted (clickhouse/adoption.h).
+/* Compares ClickHouse with what it has confirmed. A ClickHouse that was restored or damaged may
+ * lack events, and may again have rows that somebody deleted. This job reports the first, and
+ * repeats the recorded requests for the second. It makes up no request, and removes nothing from a
+ * table that is not adopted (clickhouse/adoption.h).
  *
  * A "mutation" in SQLite is the deletion or correction of one event, numbered by its revision.
  *

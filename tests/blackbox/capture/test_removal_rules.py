@@ -225,7 +225,7 @@ def test_the_manuals_statement_puts_back_over_a_hundred_days(server):
     server.sql(f"CREATE TABLE restored.events_v2 ENGINE = Memory AS SELECT * FROM {TABLE}")
     server.sql(f"TRUNCATE TABLE {TABLE}")
     check_loss(site, "lacks 102")
-    statement = (ROOT / "docs/operations/lost-events.md").read_text().split("```sql no-run\n")[1].split("```")[0]
+    statement = (ROOT / "docs/operations/clickhouse-restore.md").read_text().split("```sql no-run\n")[1].split("```")[0]
     server.sql(statement.replace("2026-03-01", "2000-01-01"))
     check_clean(site)
     assert visible(site) == uuids(events)
