@@ -76,6 +76,12 @@ static bool read_fields(struct slice text, struct slice *fields, bool *flattened
     return it.ended;
 }
 
+/* Python's tools write a missing number as NaN. */
+static bool is_missing(struct slice id)
+{
+    return id.len == 0 || slice_eq(id, SLICE("NaN")) || slice_eq(id, SLICE("nan"));
+}
+
 static bool is_uuid(struct slice value)
 {
     struct uuid uuid;
@@ -201,7 +207,7 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
         return NULL;
     }
     event->text = text;
-    if (o->id != NULL && event->id.len == 0) {
+    if (o->id != NULL && is_missing(event->id)) {
         return "the row has no value for --id; import such rows from a file of their own";
     }
     if (o->id != NULL) {

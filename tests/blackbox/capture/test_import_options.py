@@ -106,9 +106,9 @@ def test_id_identifies_an_event_together_with_its_name(client):
                  lines([{"type": "track", "event": "order", "userId": "u", "timestamp": NOON, "messageId": "m",
                          "properties": {"$n": 1001}}])):
         assert load(client, text, "--id", "$n")[0] == (0, 1, 0)
-    numbered = "," + HEADER + "".join(f"{n},order,ann,2024-01-31,,\n" for n in (0, 1, "", "1.2E+17"))
+    numbered = "," + HEADER + "".join(f"{n},order,ann,2024-01-31,,\n" for n in (0, 1, "", "1.2E+17", "NaN"))
     totals, messages = load(client, numbered, "--id", "", check=4)
-    assert totals == (2, 0, 2) and "input:4: the row has no value for --id" in messages and "rounded" in messages
+    assert totals == (2, 0, 3) and "input:4: the row has no value for --id" in messages and "rounded" in messages
 
 
 def test_different_rows_that_share_an_id_get_a_warning(client, workdir):
