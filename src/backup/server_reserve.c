@@ -1,6 +1,12 @@
 /* Only the server knows its settings and the size of its tables, so it reports its reserve. */
 #include "backup/server_reserve.h"
 
+#include <libgen.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "os/file.h"
+#include "os/os.h"
 #include "store/disk_reserve.h"
 #include "json/read.h"
 
@@ -16,7 +22,7 @@ void server_reserve_from_status(const char *data, struct slice status)
     disk_reserve_attach(data, reported ? bytes : 0);
 }
 
-void server_reserve_request(const char *data, const struct client_target *server)
+bool server_reserve_request(const char *data, const struct client_target *server)
 {
     const struct client_target once = {.verb = server->verb,
                                        .data = data,
@@ -28,11 +34,53 @@ void server_reserve_request(const char *data, const struct client_target *server
     struct err ignored;
 
     if (client_open(&client, &once, &ignored) != 0) {
-        return;
+        return false;
     }
-    if (client_do(client, &request, &response, &ignored) == 0) {
+    bool responded = client_do(client, &request, &response, &ignored) == 0;
+    if (responded) {
         server_reserve_from_status(data, buf_slice(&response.body));
     }
     client_answer_free(&response);
     client_close(client);
+    return responded;
+}
+
+struct search {
+    const char *parent; /* of the new directory */
+    uint64_t device;
+    struct client_target client;
+};
+
+static bool attach_if_on_device(const struct search *search, const char *data)
+{
+    struct os_stat st;
+
+    return os_stat(data, &st) == 0 && st.device == search->device &&
+           server_reserve_request(data, &search->client);
+}
+
+static int try_neighbour(void *ctx, const char *name)
+{
+    static char data[OS_PATH_BYTES]; /* the reserve borrows it */
+    const struct search *search = ctx;
+
+    return path_join(data, search->parent, name, NULL) == 0 &&
+           !os_is_missing(data, "tallyman.sock") && attach_if_on_device(search, data);
+}
+
+void server_reserve_find(const char *new_directory, const char *data, const char *verb)
+{
+    char path[OS_PATH_BYTES];
+    struct os_stat st;
+
+    (void)snprintf(path, sizeof path, "%s", new_directory);
+    struct search search = {.parent = dirname(path), .client = {.verb = verb}};
+    if (os_stat(new_directory, &st) != 0 && os_stat(search.parent, &st) != 0) {
+        return;
+    }
+    search.device = st.device;
+    if (!attach_if_on_device(&search, data)) {
+        (void)unsetenv("TALLYMAN_TOKEN"); /* a neighbour may belong to another user */
+        (void)os_list(search.parent, try_neighbour, &search);
+    }
 }

@@ -100,7 +100,7 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
     struct restore_result result = {0};
     struct err e = {0};
     /* A drill may share its disk with the live server. */
-    server_reserve_request(config_default_data(), &(struct client_target){.verb = VERB});
+    server_reserve_find(data, config_default_data(), VERB);
     int r = bucket->url != NULL ? offsite_restore(bucket, number, data, how, &result, &e)
                                 : restore_run(dir, number, data, how, &result, &e);
     if (r != 0) {
@@ -175,6 +175,7 @@ int verb_restore(int argc, char **argv)
             "Erasures, deletions, revocations, public keys, page groups and exclusions are\n"
             "carried forward from the newest backup. The output ends with the projects and\n"
             "settings that differ there, and the commands that resume everything.\n"
+            "It leaves the disk reserve of a server that runs next to DIR or on TALLYMAN_DATA.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
             "Exits with 3 if the backup is incomplete or was modified.\n",
         ARG_OPTIONS(options),

@@ -99,9 +99,11 @@ def test_copies_and_uploads_stop_before_capture(start, small_disk, workdir, conf
     assert REFUSAL in site.cli("backup", site.disk / "backup", check=1).stderr
     assert not any(site.disk.glob("backup/tree-*")) and "backup_failing" in problems(site.server)
     site.cli("backup", workdir / "elsewhere")
-    drill = tallyman("restore", str(workdir / "elsewhere"), "--data", str(site.disk / "drill"),
-                     env={**os.environ, "TALLYMAN_DATA": str(site.server.data)})
-    assert drill.returncode == 1 and REFUSAL in drill.stderr and not any(site.disk.glob("drill/*"))
+    (site.disk / "apart").mkdir()
+    for target, variables in ("drill", {}), ("apart/drill", {"TALLYMAN_DATA": str(site.server.data)}):
+        drill = tallyman("restore", str(workdir / "elsewhere"), "--data", str(site.disk / target),
+                         env={**os.environ, **variables})
+        assert drill.returncode == 1 and REFUSAL in drill.stderr and not any(site.disk.glob(f"{target}/*"))
     site.cli("sinks", "resume")
     wait_for(lambda: REFUSAL in site.cli("deliveries", "--json").stdout)
     site.assert_captures()
