@@ -85,10 +85,18 @@ SELECT json_group_array(json_object('project', name, 'setting', setting, 'restor
 -- name: live projects
 (SELECT * FROM main.projects WHERE id NOT IN (SELECT project FROM main.project_deletions))
 
+-- A pipeline that was deleted later must not start sending again.
 -- name: paused pipelines
-INSERT INTO paused SELECT printf('%s of %s', iif(kind = 's3', 'an export', 'a webhook'), p.name),
-  printf('pipeline resume %s %s --reviewed%s', p.name, x.name, iif(kind = 's3', ' --adopt', ''))
-FROM main.pipelines x JOIN {{live projects}} p ON p.id = x.project ORDER BY p.name, x.id
+INSERT INTO paused
+SELECT printf('%s of %s%s', iif(kind = 's3', 'an export', 'a webhook'), project, iif(deleted, ', which was deleted later', '')),
+  iif(deleted, printf('pipeline delete %s %s', project, name),
+    printf('pipeline resume %s %s --reviewed%s', project, name, iif(kind = 's3', ' --adopt', '')))
+FROM (
+  SELECT x.id, x.kind, x.name, p.name AS project,
+    (p.name, p.created_ms) IN (SELECT name, created_ms FROM live WHERE side = 'newer')
+      AND 'pipelines[' || x.name || ']' NOT IN (SELECT place FROM cells WHERE side = 'newer') AS deleted
+  FROM main.pipelines x JOIN {{live projects}} p ON p.id = x.project)
+ORDER BY project, id
 
 -- Either backup's retention may be the mistake, so the command deletes only what both would.
 -- name: paused retentions

@@ -114,6 +114,22 @@ def test_traffic_is_no_difference_and_the_commands_resume_everything(start, rece
     wait_for(lambda: client.request("GET", "/api/v1/status").json["problems"] == [])
 
 
+@pytest.mark.costly
+def test_a_pipeline_that_was_deleted_later_is_not_resumed(start, receiver, workdir):  # noqa: F811
+    client = Client(start())
+    cli, back_up = commands(client.server, workdir)
+    wait_for_engine(client.server, client.name)
+    kept, deleted = (Hook(client, receiver.url).show()["id"] for _ in range(2))
+    back_up()
+    cli("pipeline delete --yes", client.name, deleted)
+    back_up()
+
+    text = restore(workdir, "older", "--number", "1")
+    assert f"pipeline resume {client.name} {kept} " in text and text.count("pipeline resume") == 1
+    assert f"pipeline delete {client.name} {deleted} " in text
+    assert "--replace" in text and "--replace" not in restore(workdir, "newest")
+
+
 @pytest.mark.no_engine
 @pytest.mark.parametrize("release", ["20aeac3", "17d18e1b"])
 def test_a_backup_with_an_older_schema_is_compared(make_server, workdir, release):
