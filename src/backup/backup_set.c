@@ -46,7 +46,9 @@ static int find_list(const char *dir, uint64_t number, struct backup_reader *rea
     }
     r = open_list(dir, 0, reader, about, e);
     if (r == ERR_NOT_FOUND) {
-        return err_set(e, r, "%.200s has no %s: it is not a backup, or the backup never finished",
+        return err_set(e, r,
+                       "%.200s has no %s: it is not a backup, or the backup never finished. "
+                       "Give the directory that you gave to `tallyman backup`",
                        dir, BACKUP_LIST);
     }
     if (r == 0 && number != 0 && about->number != number) {

@@ -204,6 +204,9 @@ bool status_report_problems(const char *verb, struct slice problems, bool quiet)
         struct slice detail = json_raw_or_empty(problem, "detail"),
                      remedy = json_raw_or_empty(problem, "remedy");
 
+        if (detail.len > 0 && detail.ptr[detail.len - 1] == '.') {
+            detail.len--;
+        }
         if (!quiet) {
             output_error(verb, "%.*s%s%.*s: %.*s. %.*s", (int)subject.len, subject.ptr,
                          subject.len > 0 ? ": " : "", (int)title.len, title.ptr, (int)detail.len,

@@ -70,7 +70,8 @@ KIND(restore_unreviewed, false, "A restore may have undone erasures and revocati
 KIND(queue_full, true, "A full queue is refusing events",
      "Fix delivery. To gain time, raise `queue_events_max` and `queue_bytes_max` and restart.");
 KIND(capture_refused, false, "Capture requests are being refused",
-     "Check that your SDKs use a valid capture token, and see `tallyman rejected --project ID`.");
+     "Unless another problem explains it, check that your SDKs use a valid capture token, and see "
+     "`tallyman rejected --project ID`.");
 KIND(events_invalid, false, "Invalid events are arriving",
      "`tallyman rejected --project ID` shows why. Fix the client that sends them.");
 

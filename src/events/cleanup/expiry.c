@@ -103,7 +103,7 @@ static void survey_project(void *ctx, const struct event_retention *retention)
     (void)snprintf(name, sizeof name, "%.*s", (int)retention->name.len, retention->name.ptr);
     p->held_crc = crc32c(p->held_crc, name, strlen(name) + 1);
     if (p->report_held) {
-        problem_raise(&held, name, "its retention of %lld days deletes nothing, because %s",
+        problem_raise(&held, name, "its %lld-day retention deletes nothing, because %s",
                       (long long)retention->days, causes[retention->hold]);
     }
 }
