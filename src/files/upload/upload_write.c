@@ -30,7 +30,7 @@
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
 
-/* Smaller uploads get no blocks ahead. */
+/* Smaller uploads get no blocks ahead and no early write-back: their one sync does it all. */
 #define LARGE_BYTES     UPLOAD_PIECE_BYTES
 #define AHEAD_BYTES_MIN (8u * UPLOAD_PIECE_BYTES)
 
@@ -229,7 +229,8 @@ static void reserve(struct upload *u, uint64_t to)
 static int write_piece(struct upload *u, const char *p, size_t n, size_t *done, struct err *e)
 {
     reserve(u, u->written + n);
-    int r = bulk_write(&u->writer, u->fd, p, n, u->written, done);
+    int r = u->info.size > LARGE_BYTES ? bulk_write(&u->writer, u->fd, p, n, u->written, done)
+                                       : os_pwrite_all(u->fd, p, n, u->written, done);
     blake3_add(&u->hash, p, *done);
     u->written += *done;
     if (u->writer.lost) {
