@@ -17,6 +17,12 @@
 
 #define SYNCS_MAX 6 /* at a time; a part has hundreds of files */
 
+static struct {
+    pthread_mutex_t lock;
+    pthread_cond_t ended;
+    unsigned running;
+} syncs = {PTHREAD_MUTEX_INITIALIZER, PTHREAD_COND_INITIALIZER, 0};
+
 /* Where the last component starts. ClickHouse ends the paths of directories with a slash. */
 static size_t name_start(const char *path)
 {
@@ -75,23 +81,19 @@ static int write_back_in_turn(int fd)
 
 static int sync_in_turn(int fd)
 {
-    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    static pthread_cond_t ended = PTHREAD_COND_INITIALIZER;
-    static unsigned running;
-
-    mutex_lock(&lock);
-    while (running == SYNCS_MAX) {
-        cond_wait(&ended, &lock);
+    mutex_lock(&syncs.lock);
+    while (syncs.running == SYNCS_MAX) {
+        cond_wait(&syncs.ended, &syncs.lock);
     }
-    running++;
-    mutex_unlock(&lock);
+    syncs.running++;
+    mutex_unlock(&syncs.lock);
 
     int r = os_fdatasync_unhooked(fd) == 0 ? 0 : -errno;
 
-    mutex_lock(&lock);
-    running--;
-    cond_signal(&ended);
-    mutex_unlock(&lock);
+    mutex_lock(&syncs.lock);
+    syncs.running--;
+    cond_signal(&syncs.ended);
+    mutex_unlock(&syncs.lock);
     return r;
 }
 
