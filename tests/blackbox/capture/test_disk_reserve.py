@@ -82,9 +82,11 @@ def two_projects(server):
     return flood, quiet
 
 
-def delete(client):
+def delete(client, releases_reserve=False):
     path = f"/api/v1/projects/{client.name}"
     assert client.request("DELETE", path).status == 202
+    if releases_reserve:
+        wait_for(lambda: "released the space held" in client.server.log)
     wait_for(lambda: client.request("DELETE", path).status == 204, seconds=240)
 
 
@@ -172,7 +174,7 @@ def test_a_project_is_deleted_on_a_disk_that_something_else_filled(server, small
     assert send(quiet, stored).status == 200, "a duplicate needs no space"
     assert ("KiB" if resource == "bytes" else "inodes") in wait_for(lambda: problems(server).get("disk_full"))["detail"]
     wait_for(lambda: count(flood) == 1500)
-    delete(flood)
+    delete(flood, releases_reserve=restart == "nothing")
     assert count(quiet) == 4
     assert_refused(quiet)
 
