@@ -77,9 +77,7 @@ static int set_entry(struct backup_entry *out, const char *path, unsigned mode, 
 static int run_through(struct backup *b, int fd, int to, uint64_t size, const char *path,
                        uint8_t digest[SHA256_LEN], struct err *e)
 {
-    /* Uploaded files would displace the pages that the server needs. */
-    bool is_upload = slice_starts(slice_cstr(path), SLICE("uploads/"));
-    struct bulk reader = {.uncached = is_upload, .end = size}, writer = {.uncached = true};
+    struct bulk reader = {.end = size}, writer = {.uncached = true};
     struct sha256 h;
     sha256_start(&h);
     for (uint64_t at = 0; at < size;) {

@@ -13,8 +13,8 @@
 #include "os/os.h"
 
 #define ROUND_PIECES    8
-#define GROW_BELOW_NS   UINT64_C(800000)
-#define SHRINK_ABOVE_NS UINT64_C(2000000)
+#define GROW_BELOW_NS   UINT64_C(1200000)
+#define SHRINK_ABOVE_NS UINT64_C(3000000)
 #define SEEK_BYTES      (UINT64_C(16) << 10) /* what one more request to the disk counts as */
 
 static uint64_t piece_bytes(const struct bulk *b)
