@@ -68,7 +68,9 @@ class FixtureServer(Server):
     """
 
     def __init__(self, directory, name="data", flags=(), env=None):
-        super().__init__(directory / name, *flags, env={"TALLYMAN_QUERY_TIME_MS": "60s", **(env or {})})
+        # Slow queries would add columns, so the output would depend on the machine's speed.
+        settings = {"TALLYMAN_QUERY_TIME_MS": "60s", "TALLYMAN_SLOW_QUERY_MS": "0"}
+        super().__init__(directory / name, *flags, env={**settings, **(env or {})})
 
     def command(self):
         return ["env", "-C", self.data.parent, PROGRAM, "serve", "--data", self.data.name,
