@@ -98,7 +98,7 @@ static void *sealer_main(void *arg)
         while (s->target == 0 && !atomic_load(&s->stop)) {
             cond_wait(&s->changed, &s->lock);
         }
-        uint32_t target = s->target;
+        uint64_t requests = s->requests;
         mutex_unlock(&s->lock);
         if (atomic_load(&s->stop)) {
             return NULL;
@@ -109,8 +109,10 @@ static void *sealer_main(void *arg)
         waited = r == ERR_NOT_READY ? waited + 1 : 0;
         if (waited > 0 && waited < SUMMARY_TRIES) {
             rest(s);
-        } else if (r < 0 || (r == 0 && s->target == target)) {
-            s->target = 0; /* done, or told */
+        } else if (r <= 0 && s->requests == requests) {
+            /* Done or failed. A newer request may have cleared the failure, so it gets an attempt
+             * of its own. */
+            s->target = 0;
         }
         mutex_unlock(&s->lock);
     }
@@ -128,7 +130,9 @@ static int want(struct journal *j, uint32_t target, struct err *e)
     }
     if (r == 0) {
         s->target = target > s->target ? target : s->target;
+        s->requests++;
         s->code = 0;
+        s->tail_failure.code = 0;
         cond_broadcast(&s->changed);
     }
     mutex_unlock(&s->lock);
@@ -149,6 +153,10 @@ static void close_wanted(struct journal *j)
     if (r != 0) {
         sealer_note_failure(j, r, &e);
     }
+    e.code = r;
+    mutex_lock(&j->sealer.lock);
+    j->sealer.tail_failure = e;
+    mutex_unlock(&j->sealer.lock);
     atomic_store(&j->sealer.close_tail, false);
 }
 
@@ -201,13 +209,12 @@ static void automatic(struct journal *j)
     if (!idle) {
         return;
     }
-    if (code != 0) {
+    /* A failure stays in the status until the retry. */
+    if (code != 0 && s->retry_ns == 0) {
         s->retry_ns = now + (code == ERR_NOT_READY ? NOT_READY_NS : RETRY_NS);
-        mutex_lock(&s->lock);
-        s->code = 0;
-        mutex_unlock(&s->lock);
         return;
     }
+    s->retry_ns = 0;
     if (journal_seal_request(j, keep, false, &e) != 0) {
         log_line(LOG_WARN, "journal", "%s", e.text);
     }
@@ -245,6 +252,10 @@ void journal_get_seal_status(struct journal *j, struct journal_seal_status *out)
     out->stopped = s->stopped;
     out->code = s->code;
     memcpy(out->cause, s->cause, sizeof out->cause);
+    if (out->code == 0 && s->tail_failure.code != 0) {
+        out->code = s->tail_failure.code;
+        (void)snprintf(out->cause, sizeof out->cause, "%.255s", s->tail_failure.text);
+    }
     mutex_unlock(&s->lock);
 }
 

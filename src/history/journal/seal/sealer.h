@@ -15,17 +15,19 @@ struct sealer {
     pthread_t thread;
     bool running; /* the thread is there */
     atomic_bool stop;
-    uint32_t target; /* generations with lower ordinals are to be sealed by the thread */
-    bool stopped;    /* until a restart */
-    bool told;       /* that it is stopped, and why */
+    uint32_t target;   /* generations with lower ordinals are to be sealed by the thread */
+    uint64_t requests; /* how often the target was set */
+    bool stopped;      /* until a restart */
+    bool told;         /* that it is stopped, and why */
     int code;
     char cause[256];
+    struct err tail_failure; /* kept apart, because sealing another generation clears `code` */
     uint64_t sealed;
     struct journal_sealed recent[SEAL_RECENT]; /* number n is at (n - 1) % SEAL_RECENT */
     atomic_bool close_tail;                    /* asked for; the loop thread does it */
     /* the loop thread's */
     uint32_t keep;     /* of what was asked with close_tail */
-    uint64_t retry_ns; /* of what was asked by the setting; not before this monotonic time */
+    uint64_t retry_ns; /* of what was asked by the setting; not before this monotonic time, or 0 */
 };
 
 void sealer_init(struct sealer *s);

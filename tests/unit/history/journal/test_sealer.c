@@ -13,11 +13,17 @@
 
 static atomic_bool segments_fail; /* none can be made */
 static atomic_bool closing_fails; /* the tail cannot be renamed */
+static atomic_bool segments_wait; /* the sealer waits where it creates one */
+static atomic_bool sealer_waits;
 
 static int failing_open(const char *path, int flags, unsigned mode)
 {
-    bool fails =
-        atomic_load(&segments_fail) && (flags & O_CREAT) != 0 && strstr(path, "/segments/") != NULL;
+    bool is_segment = (flags & O_CREAT) != 0 && strstr(path, "/segments/") != NULL;
+    bool fails = is_segment && atomic_load(&segments_fail);
+    while (is_segment && atomic_load(&segments_wait)) {
+        atomic_store(&sealer_waits, true);
+        (void)usleep(1000);
+    }
     return fails ? -EIO : os_real.open(path, flags, mode);
 }
 
@@ -67,6 +73,18 @@ static void await_idle(struct fx *f)
     }
 }
 
+/* Returns in the middle of the first attempt, which continues when segments_wait is cleared. */
+static void begin_attempt(struct fx *f)
+{
+    atomic_store(&sealer_waits, false);
+    atomic_store(&segments_wait, true);
+    assert_int_equal(journal_seal_request(f->j, 0, false, &f->e), 0);
+    for (unsigned i = 0; !atomic_load(&sealer_waits); i++) {
+        assert_true(i < 60000);
+        (void)usleep(1000);
+    }
+}
+
 static void test_all(void **state)
 {
     struct fx f;
@@ -106,6 +124,39 @@ static void test_failure(void **state)
     end(&f);
 }
 
+static void test_a_request_during_a_failing_attempt_gets_its_own(void **state)
+{
+    struct fx f;
+    (void)state;
+    start(&f, 10, 0);
+    atomic_store(&segments_fail, true);
+    begin_attempt(&f);
+    atomic_store(&segments_fail, false);
+    assert_int_equal(journal_seal_request(f.j, 0, false, &f.e), 0);
+    atomic_store(&segments_wait, false);
+    await_idle(&f);
+    assert_int_equal(status(&f).code, 0);
+    assert_int_equal(fx_status(&f).segments, fx_status(&f).generations - 1);
+    fx_close(&f);
+    end(&f);
+}
+
+static void test_a_sealed_generation_does_not_hide_the_failure_of_the_tail(void **state)
+{
+    struct fx f;
+    (void)state;
+    start(&f, 10, 0);
+    begin_attempt(&f);
+    atomic_store(&closing_fails, true);
+    assert_int_equal(journal_seal_request(f.j, 0, true, &f.e), 0);
+    atomic_store(&segments_wait, false);
+    await_idle(&f);
+    assert_true(status(&f).sealed > 0);
+    assert_int_equal(status(&f).code, ERR_WRITER_POISONED);
+    fx_close(&f);
+    end(&f);
+}
+
 /* A minute passes before it is tried again. */
 static void test_automatic(void **state)
 {
@@ -121,6 +172,7 @@ static void test_automatic(void **state)
         journal_tick(f.j);
         await_idle(&f);
         assert_int_equal(metric_get(METRIC_JOURNAL_SEAL_FAILURES), before + 1);
+        assert_int_equal(status(&f).code, ERR_IO);
     }
     fx_close(&f);
     end(&f);
@@ -150,6 +202,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_all),
         cmocka_unit_test(test_failure),
+        cmocka_unit_test(test_a_request_during_a_failing_attempt_gets_its_own),
+        cmocka_unit_test(test_a_sealed_generation_does_not_hide_the_failure_of_the_tail),
         cmocka_unit_test(test_automatic),
         cmocka_unit_test(test_tail_stays),
     };
