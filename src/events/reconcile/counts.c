@@ -294,10 +294,14 @@ static int save_cell(struct page *page, struct store *s, int offset, struct err 
                                NAMED_INT(":copies_left", copies)),
                       NULL, NULL, e);
     }
-    if (r == 0 && gone != 0) {
-        r = pass_each(store_db(s), c->explained ? "{{save a removal}}" : "{{save a loss}}",
-                      SQL_ARGS(project, day, NAMED_INT(":gone", gone)), NULL, NULL, e);
-        p->went_back |= !c->explained && sqlite3_changes(store_db(s)) != 0;
+    if (r != 0 || gone == 0) {
+        return r;
+    }
+    r = pass_each(store_db(s), c->explained ? "{{save a removal}}" : "{{save a loss}}",
+                  SQL_ARGS(project, day, NAMED_INT(":gone", gone)), NULL, NULL, e);
+    if (r == 0 && !c->explained && !p->went_back && sqlite3_changes(store_db(s)) != 0) {
+        p->went_back = true;
+        r = pass_each(store_db(s), "{{send all persons again}}", NULL, NULL, NULL, e);
     }
     return r;
 }

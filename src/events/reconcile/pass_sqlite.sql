@@ -42,7 +42,7 @@ SELECT (SELECT value FROM meta WHERE name = 'clickhouse_started'),
 -- A persons_target of 0 has all persons sent again. adopted_location tells a restore where the requests were made.
 -- name: save the position
 REPLACE INTO meta(name, value)
-SELECT name, 0 FROM meta WHERE name = 'persons_target' AND :rolled_back
+SELECT name, 0 FROM meta WHERE name = 'persons_target' AND :may_lack_persons
 UNION ALL SELECT 'adopted_location', :table WHERE :adopted
 UNION ALL VALUES('clickhouse_started', :started_s), ('direct_deletion', :deletion), ('compared_table', :table)
 
@@ -102,6 +102,10 @@ WHERE project = :project AND day = :day
 -- name: save a loss
 UPDATE delivered_days AS d SET missing = missing + :gone, lost_through = last_id
 WHERE project = :project AND day = :day AND NOT {{has expired}}
+
+-- Persons are not counted, so they are taken to be lost whenever events are.
+-- name: send all persons again
+UPDATE meta SET value = 0 WHERE name = 'persons_target'
 
 -- name: save a removal
 UPDATE delivered_days AS d SET removed = removed + :gone, removed_ms = unixepoch() * 1000, removed_through = last_id

@@ -18,10 +18,12 @@
  *    unfinished days again, and finds no difference where one is already recorded. A surplus
  *    that may be transient is left to a later pass. This step also deletes the first copy of a lost
  *    event that has returned after it was accepted again.
+ *    The transaction of a pass's first loss also has all persons sent again. The request to rebuild
+ *    the sessions is only in memory: after a crash, reports may still count the lost events.
  * 4. Save the position: which table this was, when ClickHouse started, and the operator's latest
  *    deletion. After a crash before that, the next pass sees the same change of table or restart.
- *    After a loss, this step also has the persons sent again and the sessions checked. That need is
- *    only in memory: after a crash or an error between steps 3 and 4, just the loss is on record.
+ *    An external ClickHouse may have lost only persons, so after its restart or a pass over all
+ *    days, the same transaction has them sent again.
  * 5. Search the suspect days (repairs.c). A day's state advances only after the repairs are
  *    committed, so a crash repeats the project's search. A repair that is queued is not queued
  *    again. This step also continues between passes.
@@ -221,8 +223,8 @@ static bool has_moved(const struct pass *p, struct compared_table table)
     return !table.adopted || (!target->embedded && target->adoption->moved);
 }
 
-static int save_position(struct pass *p, struct compared_table table, bool rollback, bool is_first,
-                         struct err *e)
+static int save_position(struct pass *p, struct compared_table table, bool may_lack_persons,
+                         bool is_first, struct err *e)
 {
     int64_t deletion = p->deletions.latest;
     int r = p->moved ? pass_commit(p, "{{extend open losses}}", NULL, e) : 0;
@@ -231,15 +233,16 @@ static int save_position(struct pass *p, struct compared_table table, bool rollb
     if (p->deletions.running) {
         deletion = MIN(p->before.deletion, deletion - 1);
     }
-    if (r == 0 &&
-        (rollback || deletion != p->before.deletion || !is_same_table(table, p->before.table) ||
-         p->started_s > p->before.started_s + 1 || is_first)) {
-        r = pass_commit(
-            p, "{{save the position}}",
-            SQL_ARGS(NAMED_INT(":started_s", p->started_s), NAMED_INT(":deletion", deletion),
-                     NAMED_INT(":table", encode_table(table)), NAMED_INT(":rolled_back", rollback),
-                     NAMED_INT(":adopted", p->adopted && !p->is_drill)),
-            e);
+    if (r == 0 && (may_lack_persons || deletion != p->before.deletion ||
+                   !is_same_table(table, p->before.table) ||
+                   p->started_s > p->before.started_s + 1 || is_first)) {
+        r = pass_commit(p, "{{save the position}}",
+                        SQL_ARGS(NAMED_INT(":started_s", p->started_s),
+                                 NAMED_INT(":deletion", deletion),
+                                 NAMED_INT(":table", encode_table(table)),
+                                 NAMED_INT(":may_lack_persons", may_lack_persons),
+                                 NAMED_INT(":adopted", p->adopted && !p->is_drill)),
+                        e);
         job_wake(JOB_PERSONS);
     }
     return r;
@@ -264,12 +267,13 @@ static int run_pass(struct pass *p, struct schedule *schedule, struct err *e)
     if (p->went_back && p->adopted) {
         session_table_suspect(target->query_table); /* it may still have the lost events */
     }
-    bool rollback = p->went_back || (p->recheck_all && !target->embedded);
-    if (rollback || p->expired_returned) {
+    bool may_lack_persons = p->recheck_all && !target->embedded;
+    if (p->went_back || may_lack_persons || p->expired_returned) {
         reconcile_rollbacks++;
+        job_wake(JOB_PERSONS);
         job_wake(JOB_RETENTION);
     }
-    r = r != 0 ? r : save_position(p, table, rollback, !schedule->searched, e);
+    r = r != 0 ? r : save_position(p, table, may_lack_persons, !schedule->searched, e);
     r = r != 0 ? r : repairs_search(p, e);
     if (r != 0) {
         return r;

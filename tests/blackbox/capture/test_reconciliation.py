@@ -98,6 +98,25 @@ def test_a_restore_is_reported_and_put_right(server, workdir):
     server.cli("verify", check=0)
 
 
+@pytest.mark.parametrize("server", ["embedded"], indirect=True)
+def test_persons_are_sent_again_although_the_pass_ends_early(server, workdir):
+    site = Site(server)
+    site.deliver([event("ann", set={"a": 1})])
+    snapshot = Snapshot(server, [], workdir / "snapshot")
+    site.deliver([event("bob", set={"a": 1})])
+    assert server.stop() == 0
+    edit_database(server, "CREATE TRIGGER stop BEFORE INSERT ON meta WHEN new.name = 'compared_table' "
+                          "BEGIN SELECT raise(ABORT, 'the position is not saved'); END")
+    server.start()
+    snapshot.put_back()
+    wait_for(lambda: LOST in site.problems())
+    server.kill()
+    edit_database(server, "DROP TRIGGER stop")
+    server.start()
+    check_loss(site, "lacks 1")
+    wait_for(lambda: set(column(server, "SELECT distinct_id FROM tallyman.person_ids_v1")) == {"ann", "bob"})
+
+
 def test_an_erasure_deletes_rows_whose_tombstones_are_lost(server):
     site = Site(server)
     site.deliver([event("ann"), event("ann")])
