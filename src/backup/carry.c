@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <sys/param.h>
 
+#include "base/timefmt.h"
 #include "cluster/membership.h"
 #include "history/journal/read.h"
 #include "history/journal/scan.h"
@@ -261,7 +262,8 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
     r = r != 0 || out->unreviewed.code == 0 ? r : mark_unreviewed(&c, e);
     buf_free(&c.erased);
     if (r == 0) {
-        summary_read(data, c.database[0] != '\0' ? c.database : NULL, &out->summary);
+        summary_read(data, c.database[0] != '\0' ? c.database : NULL, undo_from_ms < TIMEFMT_MS_END,
+                     &out->summary);
     }
     return r != 0 ? r : backup_remove(c.scratch, e);
 }

@@ -19,7 +19,7 @@ static int append_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
 }
 
-/* Appends a query's rows to `out`. Without `out`, `sql` may have several statements. */
+/* Appends a query's rows to `out`. Without `out` and `args`, `sql` may have several statements. */
 static int run(struct sqlite3 *db, const char *sql, const struct sql_arg *args, struct buf *out,
                struct err *e)
 {
@@ -29,20 +29,21 @@ static int run(struct sqlite3 *db, const char *sql, const struct sql_arg *args, 
     buf_put_char(&text, '\0');
     int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
     if (r == 0) {
-        r = out != NULL ? sql_each(db, text.ptr, args, append_row, out, e)
-                        : db_exec(db, text.ptr, e);
+        r = out != NULL || args != NULL ? sql_each(db, text.ptr, args, append_row, out, e)
+                                        : db_exec(db, text.ptr, e);
     }
     buf_free(&text);
     return r;
 }
 
-static int run_if_table(struct sqlite3 *db, const char *table, const char *sql, struct err *e)
+static int run_if_table(struct sqlite3 *db, const char *table, const char *sql,
+                        const struct sql_arg *args, struct err *e)
 {
     int64_t found = 0;
     int r = sql_numbers(db, "SELECT 1 FROM main.sqlite_master WHERE name = ?1",
                         SQL_ARGS(SQL_TEXT(slice_cstr(table))), &found, e);
 
-    return r != 0 || found == 0 ? r : run(db, sql, NULL, NULL, e);
+    return r != 0 || found == 0 ? r : run(db, sql, args, NULL, e);
 }
 
 static int copy_settings(struct sqlite3 *db, const char *side, struct err *e)
@@ -64,22 +65,24 @@ static int compare(struct sqlite3 *db, const char *newer, struct buf *out, struc
     int r = sql_run(db, "ATTACH ?1 AS newer", SQL_ARGS(SQL_TEXT(slice_cstr(newer))), e);
 
     r = r != 0 ? r : run(db, "{{list projects}}", NULL, NULL, e);
-    r = r != 0 ? r : run_if_table(db, "project_deletions", "{{omit deleted projects}}", e);
+    r = r != 0 ? r : run_if_table(db, "project_deletions", "{{omit deleted projects}}", NULL, e);
     r = r != 0 ? r : copy_settings(db, "main", e);
     r = r != 0 ? r : copy_settings(db, "newer", e);
     return r != 0 ? r : run(db, "{{differences}}", NULL, out, e);
 }
 
-static int list_paused(struct sqlite3 *db, struct buf *out, struct err *e)
+static int list_paused(struct sqlite3 *db, bool undoes_deletions, struct buf *out, struct err *e)
 {
-    int r = run_if_table(db, "pipelines", "{{paused pipelines}}", e);
+    int r = run_if_table(db, "pipelines", "{{paused pipelines}}",
+                         SQL_ARGS(NAMED_INT(":undoes_deletions", undoes_deletions)), e);
 
-    r = r != 0 ? r : run_if_table(db, "event_retention", "{{paused retentions}}", e);
-    r = r != 0 ? r : run_if_table(db, "project_deletions", "{{paused deletions}}", e);
+    r = r != 0 ? r : run_if_table(db, "event_retention", "{{paused retentions}}", NULL, e);
+    r = r != 0 ? r : run_if_table(db, "project_deletions", "{{paused deletions}}", NULL, e);
     return r != 0 ? r : run(db, "{{paused}}", NULL, out, e);
 }
 
-void summary_read(const char *data, const char *newer, struct restore_summary *out)
+void summary_read(const char *data, const char *newer, bool undoes_deletions,
+                  struct restore_summary *out)
 {
     char path[OS_PATH_BYTES];
     struct sqlite3 *db = NULL;
@@ -99,7 +102,7 @@ void summary_read(const char *data, const char *newer, struct restore_summary *o
         r = compare(db, newer, &out->differences, e);
         out->compared = r == 0;
     }
-    e->code = r != 0 ? r : list_paused(db, &out->paused, e);
+    e->code = r != 0 ? r : list_paused(db, undoes_deletions, &out->paused, e);
     sqlite3_close(db);
 }
 

@@ -14,7 +14,8 @@ struct restore_summary {
 };
 
 /* `newer` is the path of the newest backup's database in the current schema, or NULL. */
-void summary_read(const char *data, const char *newer, struct restore_summary *out);
+void summary_read(const char *data, const char *newer, bool undoes_deletions,
+                  struct restore_summary *out);
 void summary_free(struct restore_summary *summary);
 
 #endif

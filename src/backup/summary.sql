@@ -85,12 +85,17 @@ SELECT json_group_array(json_object('project', name, 'setting', setting, 'restor
 -- name: live projects
 (SELECT * FROM main.projects WHERE id NOT IN (SELECT project FROM main.project_deletions))
 
--- A pipeline that was deleted later must not start sending again.
+-- A pipeline that was deleted later must not start sending again. No time is kept of its deletion, so a restore that
+-- undoes deletions cannot tell whether this is one of them, and leaves the choice to the operator.
 -- name: paused pipelines
 INSERT INTO paused
-SELECT printf('%s of %s%s', iif(kind = 's3', 'an export', 'a webhook'), project, iif(deleted, ', which was deleted later', '')),
-  iif(deleted, printf('pipeline delete %s %s', project, name),
-    printf('pipeline resume %s %s --reviewed%s', project, name, iif(kind = 's3', ' --adopt', '')))
+SELECT printf('%s of %s%s', iif(kind = 's3', 'an export', 'a webhook'), project, CASE
+    WHEN NOT deleted THEN ''
+    WHEN :undoes_deletions THEN ', which was deleted later: resume or delete it yourself'
+    ELSE ', which was deleted later' END),
+  CASE WHEN NOT deleted THEN printf('pipeline resume %s %s --reviewed%s', project, name, iif(kind = 's3', ' --adopt', ''))
+    WHEN :undoes_deletions THEN printf('pipeline show %s %s', project, name)
+    ELSE printf('pipeline delete %s %s', project, name) END
 FROM (
   SELECT x.id, x.kind, x.name, p.name AS project,
     (p.name, p.created_ms) IN (SELECT name, created_ms FROM live WHERE side = 'newer')

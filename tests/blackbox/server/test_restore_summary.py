@@ -1,4 +1,5 @@
 """The list that ends a restore."""
+import datetime
 import json
 import os
 import subprocess
@@ -121,6 +122,7 @@ def test_a_pipeline_that_was_deleted_later_is_not_resumed(start, receiver, workd
     wait_for_engine(client.server, client.name)
     kept, deleted = (Hook(client, receiver.url).show()["id"] for _ in range(2))
     back_up()
+    before_deletion = datetime.datetime.now(datetime.timezone.utc).isoformat()
     cli("pipeline delete --yes", client.name, deleted)
     back_up()
 
@@ -128,6 +130,10 @@ def test_a_pipeline_that_was_deleted_later_is_not_resumed(start, receiver, workd
     assert f"pipeline resume {client.name} {kept} " in text and text.count("pipeline resume") == 1
     assert f"pipeline delete {client.name} {deleted} " in text
     assert "--replace" in text and "--replace" not in restore(workdir, "newest")
+
+    text = restore(workdir, "undone", "--number", "1", "--undo-from", before_deletion)
+    assert f"pipeline show {client.name} {deleted} " in text and "pipeline delete" not in text
+    assert text.count("pipeline resume") == 1
 
 
 @pytest.mark.no_engine
