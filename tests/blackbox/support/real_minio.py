@@ -13,10 +13,9 @@ import shutil
 import subprocess
 import threading
 import time
+import unittest
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
-
-import pytest
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
@@ -128,7 +127,7 @@ class SeaweedFS(Minio):
                 f"-s3.localSocket={self.path}/s3.sock", f"-filer.localSocket={self.path}/filer.sock"]
 
     def temporary_keys(self):
-        pytest.skip("SeaweedFS issues temporary keys only with further IAM setup")
+        raise unittest.SkipTest("SeaweedFS issues temporary keys only with further IAM setup")
 
     def ready(self):
         """Objects can be written a moment after buckets can be listed."""
