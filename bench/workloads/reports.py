@@ -1,10 +1,11 @@
-"""Six reports on both kinds of engine, each first after a restart, against a table of sessions made for them.
+"""Six reports on both kinds of engine, first after a restart and then repeated, against a table of sessions.
 
     python3 -m bench.workloads.reports BUILD
 
 It takes the settings and the data of `queries`, and bench/README.md describes the method.
 """
 
+import dataclasses
 import datetime
 import json
 import os
@@ -19,6 +20,8 @@ from bench.peers.engine_server import Server
 from bench.workloads import engines, queries, questions
 
 BASELINE_MIN_S = 0.05
+REPEATS = 3
+ENGINES = ("embedded", "external")
 STEPS = ["$pageview", "signup", "purchase"]
 REFERRER = "duckduckgo.com"
 TABLE = "bench.sessions"
@@ -93,19 +96,49 @@ def time_baseline(server: Server, statements: list[str]) -> float:
     return statistics.median(seconds(run) for _ in range(3))
 
 
-def first_request(start: engines.Start, report: Report) -> tuple[float, str]:
-    """Returns the time and the answer."""
-    with start() as server:
-        server.api("wait", {})
+@dataclasses.dataclass
+class Timings:
+    """The seconds of one report on one engine, and its distinct results."""
+
+    first: list[float] = dataclasses.field(default_factory=list)
+    later: list[float] = dataclasses.field(default_factory=list)
+    results: set[str] = dataclasses.field(default_factory=set)
+
+    def add_round(self, start: engines.Start, report: Report) -> None:
+        with start() as server:
+            server.api("wait", {})
+            self.first.append(self.time_request(server, report))
+            self.later += [self.time_request(server, report) for _ in range(REPEATS)]
+
+    def time_request(self, server: Server, report: Report) -> float:
         began = time.monotonic()
-        answer = report(server)
+        result = report(server)
         took = time.monotonic() - began
-    return took, json.dumps({name: value for name, value in answer.items() if name != "delivery"})
+        self.results.add(json.dumps({name: value for name, value in result.items() if name != "delivery"}))
+        return took
+
+
+def compare(name: str, report: Report, starts: list[engines.Start], baseline: float) -> list[float]:
+    """Prints every time, and returns each engine's median of the later ones as a multiple of the baseline."""
+    timings = [Timings() for _ in starts]
+    for _ in range(queries.ROUNDS):
+        for timing, start in zip(timings, starts):
+            timing.add_round(start, report)
+    results = {result for timing in timings for result in timing.results}
+    if len(results) != 1:
+        sys.exit(f"{name}: the results differ:\n{results}")
+    print(f"{name}: baseline {baseline:.3f} s")
+    ratios = []
+    for engine, timing in zip(ENGINES, timings):
+        median = statistics.median(timing.later)
+        ratios.append(median / max(baseline, BASELINE_MIN_S))
+        first, later = (" ".join(f"{took:.3f}" for took in times) for times in (timing.first, timing.later))
+        print(f"  {engine}: median {median:.3f} s, ratio {ratios[-1]:.1f}; first {first}; later {later}", flush=True)
+    return ratios
 
 
 def main(build: pathlib.Path) -> None:
     last_day = datetime.datetime.fromtimestamp(questions.END_SECONDS - 1, datetime.UTC).date()
-    ratios: list[list[float]] = []
     with engines.both(build) as (external, embedded):
         with embedded() as server:
             create_baseline(server)
@@ -113,17 +146,9 @@ def main(build: pathlib.Path) -> None:
             floor = {name: time_baseline(server, statements) for name, statements in baselines(last_day).items()}
             print(server.sql(f"SELECT name, round(total_bytes / {queries.EVENTS}, 1), 'bytes per event' "
                              "FROM system.tables WHERE name IN ('sessions', 'sessions_v1') AND total_bytes > 0"))
-        print(f"{'seconds':24}{'baseline':>10}" +
-              "".join(f"{name:>10}{'ratio':>10}" for name in ("embedded", "external")))
-        for name, report in reports(last_day).items():
-            rounds = [[first_request(start, report) for start in (embedded, external)] for _ in range(queries.ROUNDS)]
-            if len({answer for pair in rounds for _, answer in pair}) != 1:
-                sys.exit(f"{name}: the answers differ:\n{rounds}")
-            times = [statistics.median(took for took, _ in column) for column in zip(*rounds)]
-            ratios.append([took / max(floor[name], BASELINE_MIN_S) for took in times])
-            print(f"{name:24}{floor[name]:10.3f}" +
-                  "".join(f"{took:10.3f}{ratio:10.1f}" for took, ratio in zip(times, ratios[-1])), flush=True)
-    for engine, column in zip(("embedded", "external"), zip(*ratios)):
+        ratios = [compare(name, report, [embedded, external], floor[name])
+                  for name, report in reports(last_day).items()]
+    for engine, column in zip(ENGINES, zip(*ratios)):
         print(f"{engine}: geometric mean {statistics.geometric_mean(column):.2f}, worst {max(column):.2f}")
     print(f"load average {os.getloadavg()[0]:.1f}")
 
