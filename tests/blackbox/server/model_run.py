@@ -64,6 +64,15 @@ class Run(Mistakes):
 
         return wait_for(attempt)[0]
 
+    def alter_events_table(self, change):
+        """ClickHouse refuses a change that has waited for the migration's exchange of tables."""
+        try:
+            self.sql(f"ALTER TABLE {TABLE} {change}")
+        except AssertionError as error:
+            if "because it was renamed" not in str(error):
+                raise
+            self.sql(f"ALTER TABLE {TABLE} {change}")
+
     def readers(self):
         """A function that runs a statement for each ClickHouse server, or None if that is known to be down."""
         return [each.sql for each in self.clickhouse_servers()] or [Far(self.server).ask]
@@ -276,7 +285,7 @@ class Run(Mistakes):
     def quarantine(self, project, user):
         identities = "SELECT uuid FROM system.tables WHERE database = 'tallyman' AND name = 'events_v2'"
         altered = self.sql(identities)
-        self.sql(f"ALTER TABLE {TABLE} ADD CONSTRAINT IF NOT EXISTS c_test CHECK event != 'bad'")
+        self.alter_events_table("ADD CONSTRAINT IF NOT EXISTS c_test CHECK event != 'bad'")
         project.send(*(self.new_event(project, user, name) for name in (VIEW, "bad", VIEW)))
         self.deliver()
         if project.settle()["quarantined"] == 0:
@@ -411,7 +420,7 @@ class Run(Mistakes):
     def recover(self, *_):
         self.deliver()
         self.down.clear()
-        self.sql(f"ALTER TABLE {TABLE} DROP CONSTRAINT IF EXISTS c_test")
+        self.alter_events_table("DROP CONSTRAINT IF EXISTS c_test")
         for project in self.projects:
             project.settle()
             self.server.cli("quarantine", "retry", project.name, "--all", check=0)
