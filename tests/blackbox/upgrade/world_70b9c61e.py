@@ -4,6 +4,7 @@ import json
 
 import world_edfd2b29
 from session_checks import ask
+from world import SANITIZED
 from world_20aeac3 import StoredHook
 from waiting import wait_for
 
@@ -32,6 +33,8 @@ class Site(world_edfd2b29.Site):
     def import_files(self):
         """Returns the totals of each file."""
         names = sorted(path.name for path in (self.server.data.parent / "imports").iterdir())
+        if SANITIZED:
+            names.remove("parquet")  # the command loads libchdb, which crashes under a sanitizer
         return {name: json.loads(self.server.cli("import", name, f"imports/{name}", "--json", check=0).stdout)
                 for name in names}
 
