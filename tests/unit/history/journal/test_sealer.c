@@ -15,9 +15,13 @@ static atomic_bool segments_fail; /* none can be made */
 static atomic_bool closing_fails; /* the tail cannot be renamed */
 static atomic_bool segments_wait; /* the sealer waits where it creates one */
 static atomic_bool sealer_waits;
+static atomic_bool spare_fails; /* there is no space for the next tail */
 
 static int failing_open(const char *path, int flags, unsigned mode)
 {
+    if (atomic_load(&spare_fails) && strstr(path, "/tail.next") != NULL) {
+        return -ENOSPC;
+    }
     bool is_segment = (flags & O_CREAT) != 0 && strstr(path, "/segments/") != NULL;
     bool fails = is_segment && atomic_load(&segments_fail);
     while (is_segment && atomic_load(&segments_wait)) {
@@ -39,6 +43,7 @@ static void start(struct fx *f, uint32_t batches, uint32_t seal_after)
     static struct os_table table;
     atomic_store(&segments_fail, false);
     atomic_store(&closing_fails, false);
+    atomic_store(&spare_fails, false);
     table = os_real;
     table.open = failing_open;
     table.rename = failing_rename;
@@ -146,13 +151,17 @@ static void test_a_sealed_generation_does_not_hide_the_failure_of_the_tail(void 
     struct fx f;
     (void)state;
     start(&f, 10, 0);
+    atomic_store(&spare_fails, true);
+    /* A spare that was already made is used up first. */
+    if (journal_close_tail(f.j, &f.e) == 0) {
+        fx_put(&f, 11, 1, BIG);
+    }
     begin_attempt(&f);
-    atomic_store(&closing_fails, true);
     assert_int_equal(journal_seal_request(f.j, 0, true, &f.e), 0);
     atomic_store(&segments_wait, false);
     await_idle(&f);
-    assert_true(status(&f).sealed > 0);
-    assert_int_equal(status(&f).code, ERR_WRITER_POISONED);
+    assert_int_equal(fx_status(&f).segments, fx_status(&f).generations - 1);
+    assert_int_equal(status(&f).code, ERR_NO_SPACE);
     fx_close(&f);
     end(&f);
 }
