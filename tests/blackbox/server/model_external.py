@@ -85,6 +85,7 @@ def shorten_default_lifetime(shard):
 
 class ShardRun(Run):
     """Three shards, and later four. A lost shard stays down until a step needs it."""
+    export_window = "15s"  # Each window queries every shard, so shorter ones fall behind on a busy machine.
 
     def __init__(self, seed, query_table, make_server, workdir, minio, stack):
         self.has_query_table = query_table == "on"

@@ -167,10 +167,11 @@ class Mistakes:
         """The user returns once the clock is right."""
         with self.mistaken(clock=seconds):
             self.send_misdated(project, "ahead")
+            # The export would hold the retention too. A takeover during the erasure puts the clock right.
+            if seconds > 2 * DAY:
+                wait_for(lambda: "the clock" in str(problems(self.server)), lambda: problems(self.server))
             self.erase(project, user)
             project.wait_for_retention()
-            if seconds > 2 * DAY:  # The export would hold the retention too.
-                wait_for(lambda: "the clock" in str(problems(self.server)), lambda: problems(self.server))
             self.census.check()
         self.capture(project, project.model.users[user.name])
 

@@ -43,7 +43,7 @@ class Project(Export, Persons):
         self.token = self.request("POST", "/api/v1/projects", {"id": name}).json["capture_token"]
         self.bucket = run.minio.bucket()
         self.settings = {"kind": "s3", "endpoint": run.relay.url, "region": run.minio.region, "format": "jsonl",
-                         "bucket": self.bucket.name, "every": "5s", "start": now(),
+                         "bucket": self.bucket.name, "every": run.export_window, "start": now(),
                          "access_key_id": run.minio.access_key, "secret_access_key": run.minio.secret_key}
         self.create()
         self.receiver = run.stack.enter_context(receiving())

@@ -26,6 +26,7 @@ from mutation_client import TABLE, edit_database
 from person_client import Persons
 from real_minio import S3Relay
 from released_tables import add_released_tables
+from shard_site import BUILD_SECONDS
 from stored_text import holders
 from waiting import wait_for
 
@@ -37,6 +38,7 @@ TIME_ORDER, RELEASED, UUID_ORDER = range(3)
 class Run(Mistakes):
     is_cluster = False
     has_query_table = True
+    export_window = "5s"
     layouts = (RELEASED, UUID_ORDER)  # those that this kind of run supports, apart from TIME_ORDER
 
     def __init__(self, seed, make_server, workdir, minio, stack):
@@ -243,6 +245,20 @@ class Run(Mistakes):
         assert stalls or not missing, f"the archive of {project.name} lacks {sorted(missing)}"
         self.down |= outage
 
+    def verify_query_table(self, exit_code=0):
+        """A failure shows both tables, and whether the difference lasts."""
+        def attempt():
+            return self.server.cli("query-table", "verify", "--timeout", str(BUILD_SECONDS), timeout=BUILD_SECONDS + 10)
+
+        def rows(columns, table):
+            return self.sql(f"SELECT project, received_at, distinct_id, {columns} FROM {table} ORDER BY 1, 2")
+
+        result = attempt()
+        if result.returncode != exit_code:
+            print(rows("event, revision, is_deleted, inserted_at", TABLE))
+            print(rows("names, is_state, version, checked_ms, part_count, stale_hours", "tallyman.sessions_v1"))
+            raise AssertionError(f"{result}; a second attempt: {attempt()}")
+
     def expire(self, project, user):
         project, user = self.with_old_events(project, user)
         if self.unsorted:
@@ -255,12 +271,12 @@ class Run(Mistakes):
         project.remove_events(lambda key, name, *_: name == "old")
 
         def finished():
-            self.server.cli("query-table", "verify", check=0 if "ready" in state else 1)
+            self.verify_query_table(0 if "ready" in state else 1)
             left = stored(self.sql, f"{TABLE} FINAL WHERE is_deleted = 0 AND project = '{project.name}' "
                                     "AND event = 'old'")
             return not left and project.call("get-event-retention", "event-retention", 200)["state"] == "active"
 
-        wait_for(finished)
+        wait_for(finished, seconds=BUILD_SECONDS)
         self.server.cli("event-retention", "clear", project.name, check=0)
         project.model.retention = 0
 
@@ -501,7 +517,7 @@ class Run(Mistakes):
             project.check_receiver()
             project.check_bucket(until)
         if self.has_query_table:
-            self.server.cli("query-table", "verify", check=0)
+            self.verify_query_table()
         assert {e["record_key"]: e["payload"] for e in replay_all(self.server, source="test")} == self.history
         assert self.server.stop() == 0
         assert verify(self.server.data)["ok"]

@@ -85,11 +85,18 @@ class Export(Client):
                 for row in self.read_file(manifest, file)]
 
     def wait_to_reach(self, time):
-        """Until the export has passed the time, or waits for lost events. Returns whether it has passed."""
-        def has_passed(status):
-            return (status["cursor"] or "") > time
+        """Until the export has passed the time, or waits for lost events. Returns whether it has passed.
 
-        return has_passed(self.wait_status(lambda each: has_passed(each) or WAITS_FOR_LOSS in (each["error"] or "")))
+        The time limit is for each window, since a pause can leave many."""
+        def waits_for_loss(status):
+            return WAITS_FOR_LOSS in (status["error"] or "")
+
+        cursor = ""
+        while True:
+            status = self.wait_status(lambda each, last=cursor: (each["cursor"] or "") > last or waits_for_loss(each))
+            cursor = status["cursor"] or ""
+            if cursor > time or waits_for_loss(status):
+                return cursor > time
 
     def exported(self):
         """Waits for everything captured so far, checks the bucket, and returns the rows."""
