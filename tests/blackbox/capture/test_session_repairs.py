@@ -119,6 +119,24 @@ def test_an_interrupted_repair_continues_with_its_slices_and_the_next_change(rel
     assert stored_versions(site, first_slice) == versions
 
 
+@pytest.mark.costly
+def test_first_parts_that_are_removed_before_their_state_are_built_again(relayed, clickhouse):
+    """An operator can empty the table at any time, as can another instance that starts with this database."""
+    removals = [f"TRUNCATE TABLE {STORED}"]
+
+    def truncate(parameters, body):
+        if body.startswith(b"INSERT INTO tallyman.sessions_v1 (project, is_state") and removals and stored_events(site):
+            clickhouse.sql(removals.pop())
+        return body
+
+    site, _ = relayed(truncate)
+    site.send(view("ann", 100))
+    wait_for(lambda: site.server.settle() or not removals)
+    site.server.settle()
+    site.server.cli("query-table", "verify", check=0)
+    assert stored_events(site) == 1
+
+
 def test_a_mutation_of_the_events_does_not_plan_every_project(relayed):
     statements = []
     site, other = relayed(lambda parameters, body: statements.append(body) or body)

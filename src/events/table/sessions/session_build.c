@@ -80,6 +80,11 @@ static bool store_stretch(struct build *b, const char *condition, uint64_t *from
         later[strspn(later, "0123456789,")] != '\0' || (uint64_t)script_column(b->s, "n") < least) {
         return false;
     }
+    /* A state is saved only if the one before it is still there. So a project begins with an empty
+     * one, or its first parts could be removed unnoticed before their state is saved. */
+    if (strcmp(b->plan.last_version, "0") == 0) {
+        save_state(b, "0");
+    }
     struct buf starts = {0};
     buf_printf(&starts, ",%llu%s", (unsigned long long)*from_ms, later);
     session_plan_put_starts(&starts, &b->plan);
