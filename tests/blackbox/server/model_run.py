@@ -245,19 +245,27 @@ class Run(Mistakes):
         assert stalls or not missing, f"the archive of {project.name} lacks {sorted(missing)}"
         self.down |= outage
 
+    def run_verify(self):
+        return self.server.cli("query-table", "verify", "--timeout", str(BUILD_SECONDS), timeout=BUILD_SECONDS + 10)
+
+    def wait_for_misdated_changes(self):
+        """The embedded engine shares a wrong clock. Its changes from then reach the sessions through a comparison
+        after the next start, which waits for the retentions."""
+        if not self.clickhouse_servers() and any(project.misdated for project in self.projects):
+            for project in self.projects:
+                project.wait_for_retention()
+            wait_for(lambda: self.run_verify().returncode == 0, seconds=BUILD_SECONDS)
+
     def verify_query_table(self, exit_code=0):
         """A failure shows both tables, and whether the difference lasts."""
-        def attempt():
-            return self.server.cli("query-table", "verify", "--timeout", str(BUILD_SECONDS), timeout=BUILD_SECONDS + 10)
-
         def rows(columns, table):
             return self.sql(f"SELECT project, received_at, distinct_id, {columns} FROM {table} ORDER BY 1, 2")
 
-        result = attempt()
+        result = self.run_verify()
         if result.returncode != exit_code:
             print(rows("event, revision, is_deleted, inserted_at", TABLE))
             print(rows("names, is_state, version, checked_ms, part_count, stale_hours", "tallyman.sessions_v1"))
-            raise AssertionError(f"{result}; a second attempt: {attempt()}")
+            raise AssertionError(f"{result}; a second attempt: {self.run_verify()}")
 
     def expire(self, project, user):
         project, user = self.with_old_events(project, user)
@@ -267,6 +275,8 @@ class Run(Mistakes):
         quarantined = project.settle()["quarantined"]  # With those, the server cannot settle.
         # The constraint of the step `quarantine` keeps a table in UUID order.
         state = wait_for(lambda: {project.request("GET", "/api/v1/query-table").json["state"]} & {"ready", "off"})
+        if "ready" in state:
+            self.wait_for_misdated_changes()
         self.archive_and_trim(project, stalls=quarantined > 0)
         project.remove_events(lambda key, name, *_: name == "old")
 
