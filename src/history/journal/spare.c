@@ -154,13 +154,10 @@ int spare_take(struct spare *sp, int *fd, struct err *e)
     return r;
 }
 
-enum spare_state spare_peek(struct spare *sp, struct err *failure)
+enum spare_state spare_peek(struct spare *sp)
 {
     mutex_lock(&sp->mutex);
     enum spare_state state = sp->state;
-    if (failure != NULL && state == SPARE_FAILED) {
-        *failure = sp->failure;
-    }
     mutex_unlock(&sp->mutex);
     return state;
 }

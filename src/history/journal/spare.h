@@ -37,8 +37,8 @@ void spare_request(struct spare *sp);
 /* Waits for the outcome of the last request and takes the file over: its descriptor, positioned
  * nowhere. On failure the state is idle again: ERR_NO_SPACE, ERR_IO. */
 int spare_take(struct spare *sp, int *fd, struct err *e) MUST_CHECK;
-/* State without waiting; *failure (may be NULL) is filled when failed. */
-enum spare_state spare_peek(struct spare *sp, struct err *failure);
+/* State without waiting. */
+enum spare_state spare_peek(struct spare *sp);
 /* Ends the thread; removes a spare that was not taken. */
 void spare_stop(struct spare *sp);
 

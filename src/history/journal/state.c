@@ -311,10 +311,9 @@ void journal_tick(struct journal *j)
     if (!j->no_space) {
         return;
     }
-    struct err failure = {0};
-    enum spare_state state = spare_peek(&j->spare, &failure);
+    enum spare_state state = spare_peek(&j->spare);
     /* A rotation that met the failure has taken it: the spare is idle then. */
-    if (state == SPARE_IDLE || (state == SPARE_FAILED && failure.code == ERR_NO_SPACE)) {
+    if (state == SPARE_IDLE || state == SPARE_FAILED) {
         spare_request(&j->spare);
     } else if (state == SPARE_READY && j->group_events == 0 &&
                os_clock_mono_ns() >= j->retry_space_ns) {

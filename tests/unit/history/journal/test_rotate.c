@@ -329,6 +329,38 @@ static void test_spare_without_space(void **state)
     (void)state;
 }
 
+/* A load balancer sends no append to a server that is not ready, so the ticks must be enough. */
+static void test_space_returns_after_eio(void **state)
+{
+    struct fx f;
+    struct fault fault = {.kind = FAULT_ERROR,
+                          .error = ENOSPC,
+                          .call = OS_CALL_pwrite,
+                          .path = "tail.next",
+                          .at = 1,
+                          .sticky = true};
+    fx_start(&f, false);
+    fx_open(&f);
+    fx_put(&f, 1, 1, 30000);
+    model_fault_arm(f.m, &fault);
+    fx_put(&f, 2, 1, 40000);
+    assert_int_equal(kit_put(f.j, &f.ledger, (struct kit_spec){3, 1, 40000}, &f.e), ERR_NO_SPACE);
+    fault.error = EIO;
+    model_fault_arm(f.m, &fault);
+    journal_tick(f.j);
+    assert_true(fx_status(&f).no_space);
+    model_fault_arm(f.m, NULL);
+    model_clock_advance(f.m, UINT64_C(2000000000));
+    journal_tick(f.j); /* makes the spare */
+    journal_tick(f.j);
+    assert_false(fx_status(&f).no_space);
+    fx_put(&f, 3, 1, 40000);
+    fx_close(&f);
+    fx_verify(&f, true);
+    fx_end(&f);
+    (void)state;
+}
+
 /* A spare that fails otherwise is tried once more when it is needed; failing again poisons. */
 static void test_spare_failing(void **state)
 {
@@ -369,7 +401,7 @@ static void test_spare_states(void **state)
         fx_open(&f);
         fx_close(&f);
         assert_int_equal(spare_start(&sp, &f.layout, 100000, threaded == 1, &f.e), 0);
-        assert_int_equal(spare_peek(&sp, NULL), SPARE_IDLE);
+        assert_int_equal(spare_peek(&sp), SPARE_IDLE);
         assert_int_equal(spare_take(&sp, &fd, &f.e), 0); /* asks by itself and waits */
         assert_true(fd >= 0);
         char *bytes = fx_slurp(f.layout.spare, &n);
@@ -383,7 +415,7 @@ static void test_spare_states(void **state)
         assert_int_equal(spare_take(&sp, &fd, &failure), ERR_IO);
         assert_int_equal(failure.os_errno, EEXIST);
         assert_int_equal(os_close(fd), 0);
-        assert_int_equal(spare_peek(&sp, NULL), SPARE_IDLE);
+        assert_int_equal(spare_peek(&sp), SPARE_IDLE);
         assert_int_equal(os_unlink(f.layout.spare), 0);
         spare_request(&sp);
         spare_request(&sp);
@@ -405,7 +437,7 @@ int main(void)
         cmocka_unit_test(test_order_of_syncs), cmocka_unit_test(test_failing_steps),
         cmocka_unit_test(test_growing_fails),  cmocka_unit_test(test_spare_without_space),
         cmocka_unit_test(test_spare_failing),  cmocka_unit_test(test_names_are_synced_in_order),
-        cmocka_unit_test(test_spare_states),
+        cmocka_unit_test(test_spare_states),   cmocka_unit_test(test_space_returns_after_eio),
     };
     return cmocka_run_group_tests_name("rotate", tests, NULL, NULL);
 }
