@@ -18,6 +18,7 @@
     X(PROPERTIES, "properties", NULL)                \
     X(TYPE, "type", NULL)                            \
     X(RECEIVED_AT, "received_at", NULL)              \
+    X(SOURCE, "source", NULL)                        \
     X(ID, "id", NULL)                                \
     X(NAME, "name", NULL)                            \
     X(USER_ID, "userId", NULL)                       \
@@ -146,6 +147,8 @@ const char *import_event_read(const struct import_options *o, struct slice recor
     out->name = import_text(import_either(f[EVENT], f[NAME]));
     out->user = import_text(import_either(f[DISTINCT_ID], f[USER_ID]));
     out->has_uuid = !out->is_segment && (is_uuid(f[UUID]) || is_uuid(f[ID]));
+    out->is_own_export =
+        out->has_uuid && f[TYPE].len > 0 && f[RECEIVED_AT].len > 0 && f[SOURCE].len > 0;
     out->has_id = (out->has_uuid && !line->lacks_id) || import_text(f[MESSAGE_ID]).len > 0;
     if (o->id != NULL && record.len > 0) {
         out->id = find_id(slice_cstr(o->id), record, f[PROPERTIES], &line->id);

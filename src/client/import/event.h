@@ -18,6 +18,7 @@ struct import_options {
 struct import_event {
     bool found; /* false for a person, or for a line that the server will reject */
     bool is_segment, has_id, has_uuid;
+    bool is_own_export; /* a row that Tallyman exported, with its UUID and source */
     enum import_clock clock;
     int64_t time_us; /* after --timezone */
     int64_t written_us, processed_us;

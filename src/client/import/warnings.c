@@ -88,7 +88,8 @@ static void check_ids(struct import_warnings *w, const struct import_event *even
         w->file.warned_of_ids = true;
         warn(w,
              "rows have no ID, so equal rows count once, and a row that differs in another export "
-             "counts twice; name a column with an ID for each event in --id COLUMN");
+             "counts twice; name a column with an ID for each event in --id COLUMN, unless these "
+             "rows are already imported, because they would be stored again");
     }
     if (w->options->id != NULL) {
         check_shared_id(w, event);
@@ -159,13 +160,17 @@ static void check_times(struct import_warnings *w, const struct import_event *ev
 
 /* ---- the project ---- */
 
-static void check_period(struct import_warnings *w, int64_t time_us)
+static void check_period(struct import_warnings *w, const struct import_event *event)
 {
     const struct import_project *p = &w->project;
+    int64_t time_us = event->time_us;
+    /* Such a row is deduplicated. It also keeps its source, so the files of the same export that
+     * were imported earlier look like live events, and --before would leave out all the others. */
+    bool keeps_identity = event->is_own_export && w->options->id == NULL;
     char when[TIMEFMT_US_LEN + 1];
 
     /* Exports often cut times to whole seconds, so the limit is cut too. */
-    if (!w->warned_of_overlap && p->first_live_us != 0 &&
+    if (!w->warned_of_overlap && !keeps_identity && p->first_live_us != 0 &&
         time_us / 1000000 >= p->first_live_us / 1000000) {
         w->warned_of_overlap = true;
         timefmt_us(when, p->first_live_us);
@@ -228,7 +233,7 @@ void import_warnings_add(struct import_warnings *w, const char *file, uint64_t l
     w->has_events = true;
     w->file.name = file;
     w->file.line = line;
-    check_period(w, event->time_us);
+    check_period(w, event);
     check_webhooks(w, event->name);
     check_ids(w, event);
     check_times(w, event);

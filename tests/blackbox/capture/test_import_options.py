@@ -163,6 +163,15 @@ def test_the_overlap_warning_gives_the_time_for_before(client):
     assert load(client, text)[1] == warning
 
 
+def test_an_export_of_tallyman_does_not_overlap_its_own_earlier_files(client):
+    january, february = (lines([{"uuid": str(uuid.uuid4()), "type": "capture", "event": "e", "distinct_id": "u",
+                                 "source": "web", "timestamp": at, "received_at": at}])
+                         for at in ("2024-01-15T12:00:00Z", "2024-02-15T12:00:00Z"))
+    load(client, january)
+    client.settle()
+    assert load(client, february) == ((1, 0, 0), "")
+
+
 def test_webhooks_that_will_fire_are_named_if_the_key_may_list_them(client):
     for name, names in (("crm", ["refund", "Käufe"]), ("all", []), ("other", ["signup"])):
         client.call("create-pipeline", "pipelines", 201, {
