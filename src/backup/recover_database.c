@@ -4,6 +4,7 @@
 
 #include "events/clickhouse/statement.h"
 #include "events/recovery/project_recovery.h"
+#include "store/mutations/suppression.h"
 #include "store/verify/verify_internal.h"
 
 #define INSERT_BYTES (128u << 10)
@@ -18,7 +19,7 @@ static int flush(struct reading *t, struct err *e)
 {
     buf_put_char(&t->insert, '\0');
     if (t->insert.failed) {
-        return err_set(e, ERR_NO_MEMORY, "out of memory for the queued events");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the backup's database");
     }
     int r = t->insert.len == 1 ? 0 : recovery_execute(t->recovery, t->insert.ptr, e);
     buf_clear(&t->insert);
@@ -49,6 +50,41 @@ static int stage_event(void *ctx, struct sqlite3_stmt *row, struct err *e)
     buf_printf(sql, ",%lld,fromUnixTimestamp64Milli(toInt64(%lld)))", sqlite3_column_int64(row, 2),
                sqlite3_column_int64(row, 3));
     return sql->len < INSERT_BYTES ? 0 : flush(t, e);
+}
+
+static int stage_correction(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct reading *t = ctx;
+    struct buf *sql = &t->insert;
+    struct uuid uuid;
+    int r = sql_column_uuid(row, 0, &uuid, e);
+
+    if (r != 0) {
+        return r;
+    }
+    buf_put_cstr(sql, sql->len == 0 ? "INSERT INTO " RECOVERY_UNDONE " VALUES (" : " (");
+    statement_put_uuid(sql, &uuid);
+    buf_printf(sql, ",%lld)", sqlite3_column_int64(row, 1));
+    return sql->len < INSERT_BYTES ? 0 : flush(t, e);
+}
+
+/* If a backup has both an event and a suppression of it, a restore had undone that correction. */
+static int stage_undone_corrections(struct reading *t, struct sqlite3 *db, struct err *e)
+{
+    static const char undone_sql[] =
+        "SELECT hash, max(revision) FROM suppressions"
+        " WHERE project_name = ?1 AND kind = " SUPPRESSED_CORRECTION " GROUP BY hash";
+    const struct sql_arg *project = SQL_ARGS(SQL_TEXT(slice_cstr(t->recovery->project)));
+    int64_t has_table = 0;
+    int r = sql_numbers(db, "SELECT 1 FROM sqlite_schema WHERE name = 'suppressions'", NULL,
+                        &has_table, e);
+
+    if (r != 0 || has_table == 0) {
+        return r;
+    }
+    r = recovery_execute(t->recovery, RECOVERY_CREATE_UNDONE, e);
+    r = r != 0 ? r : sql_each(db, undone_sql, project, stage_correction, t, e);
+    return r != 0 ? r : flush(t, e);
 }
 
 /* False also if the running server's database cannot be read at this moment. */
@@ -94,6 +130,7 @@ int recovery_read_database(struct recovery *recovery, const char *tree, struct e
     r = r != 0 ? r : sql_each(db, keys_sql, project, note_key, recovery, e);
     r = r != 0 ? r : sql_each(db, events_sql, project, stage_event, &t, e);
     r = r != 0 ? r : flush(&t, e);
+    r = r != 0 ? r : stage_undone_corrections(&t, db, e);
     sqlite3_close(db);
     buf_free(&t.insert);
     return r;

@@ -5,7 +5,8 @@
 
 #include "backup/recover.h"
 
-/* Fills RECOVERY_QUEUED and recovery->key_options. `tree` is the backup's data directory. */
+/* Fills RECOVERY_QUEUED, RECOVERY_UNDONE and recovery->key_options. `tree` is the backup's data
+ * directory. */
 int recovery_read_database(struct recovery *recovery, const char *tree, struct err *e) MUST_CHECK;
 
 #endif

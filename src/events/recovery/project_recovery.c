@@ -225,7 +225,7 @@ static int select_page(struct run *t, struct err *e)
     buf_printf(sql,
                "SELECT %s AS position, uuid, revision, toUnixTimestamp64Milli(received_at) AS ms,"
                " byteSize(%s) AS bytes, " CHANGED_MS " AS changed_ms, event_id, " SHARD_ROUTE_SQL
-               " AS route",
+               " AS route, joinGet('" RECOVERY_UNDONE "', 'revision', uuid) AS undone",
                SCAN_POSITION(t->sorted),
                t->request->step == RECOVERY_INSERT ? ALL_COLUMNS : "uuid");
     for (int i = 0; i < 2; i++) {
@@ -256,6 +256,7 @@ static int read_page(struct run *t, struct err *e)
             return unexpected_row(e);
         }
         event->revision = statement_number(row, "revision");
+        event->undone_revision = statement_number(row, "undone");
         event->received_ms = statement_number(row, "ms");
         event->changed_ms = statement_number(row, "changed_ms");
         event->id = statement_number(row, "event_id");
@@ -320,6 +321,7 @@ static void prepare_source(struct run *t)
 {
     struct script *s = &t->source;
 
+    script_run(s, RECOVERY_CREATE_UNDONE); /* The backup's database may be old or unreadable. */
     script_run(s, "DROP TABLE IF EXISTS " REVISIONS " SYNC");
     script_run(s,
                "CREATE TABLE " REVISIONS

@@ -8,6 +8,11 @@
 
 /* The project's events that were queued or quarantined in the backup, without their content. */
 #define RECOVERY_QUEUED RECOVERY_DATABASE ".queued"
+/* The corrections that a restore had undone before the backup was made. */
+#define RECOVERY_UNDONE RECOVERY_DATABASE ".undone"
+#define RECOVERY_CREATE_UNDONE                    \
+    "CREATE TABLE IF NOT EXISTS " RECOVERY_UNDONE \
+    " (uuid UUID, revision UInt64) ENGINE = Join(ANY, LEFT, uuid)"
 
 /* Each of the first three includes those before it. The last counts RECOVERY_QUEUED instead. */
 enum recovery_step { RECOVERY_CHECK, RECOVERY_COUNT, RECOVERY_INSERT, RECOVERY_COUNT_QUEUED };

@@ -33,20 +33,21 @@ int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
         " WHERE project_name IN (?1, ?2) AND hash IN (?3, ?4, ?5)"
         " AND iif(kind >= " SUPPRESSED_ID ", " ERASURE_COVERS
         ", erased.revision > ?6 AND until_ms >= ?9)"
+        " AND NOT (kind = " SUPPRESSED_CORRECTION " AND erased.revision = ?10)"
         " UNION ALL SELECT 1 FROM projects p CROSS JOIN mutation_audit a INDEXED BY mutation_heads"
         " WHERE p.name IN (?1, ?2) AND a.project = p.id AND uuid = ?5 AND revision > ?6"
         " AND (kind = 'deletion' OR state <> 'cancelled')";
     bool found = false;
     int r = *kept != NULL ? 0 : db_prepare(db, sql, kept, e);
 
-    r = r != 0
-            ? r
-            : sql_each_prepared(*kept,
-                                SQL_ARGS(SQL_TEXT(event->project[0]), SQL_TEXT(event->project[1]),
-                                         SQL_UUID(&event->id_hash[0]), SQL_UUID(&event->id_hash[1]),
-                                         SQL_UUID(&event->uuid), SQL_INT(event->revision),
-                                         SQL_INT(event->changed_ms), SQL_INT(event->id),
-                                         SQL_INT(event->received_ms)),
-                                note_found, &found, e);
+    r = r != 0 ? r
+               : sql_each_prepared(
+                     *kept,
+                     SQL_ARGS(SQL_TEXT(event->project[0]), SQL_TEXT(event->project[1]),
+                              SQL_UUID(&event->id_hash[0]), SQL_UUID(&event->id_hash[1]),
+                              SQL_UUID(&event->uuid), SQL_INT(event->revision),
+                              SQL_INT(event->changed_ms), SQL_INT(event->id),
+                              SQL_INT(event->received_ms), SQL_INT(event->undone_revision)),
+                     note_found, &found, e);
     return r != 0 ? r : found;
 }

@@ -74,6 +74,9 @@ struct returning_event {
     struct uuid id_hash[2]; /* of its distinct id, in each of them */
     struct uuid uuid;
     int64_t id, revision, received_ms, changed_ms;
+    /* Its last correction that a restore had undone before the backup, or 0. That correction does
+     * not replace the backup's version. */
+    int64_t undone_revision;
 };
 /* Returns 1 if either project has erased, deleted or corrected it, 0 if not, or an error. *kept
  * starts as NULL, and the caller finalizes it. */

@@ -223,6 +223,57 @@ def test_a_restore_carries_erasures_and_revocations_forward(shop, workdir):
 
 
 @pytest.mark.costly
+def test_an_event_is_recovered_if_a_restore_had_undone_its_correction(shop, workdir):
+    def correct(user):
+        shop.correct(shop.old[user], {"event": "fixed", "distinct_id": user})
+
+    with shop.paused():  # Another event's correction, which is never applied, makes no difference.
+        correct("deleted")
+        shop.delete(shop.old["deleted"], shop.get(shop.old["deleted"])["revision"])
+    shop.server.settle()
+    shop.run("backup", *shop.place, "--keep", 2)
+    correct("fixed")
+    correct(EVE)
+    shop.run("backup", *shop.place)
+    shop.server.stop()
+    run("restore", *shop.place, "--number", 1, "--data", workdir / "restored")
+    shop.start(name="restored")
+    shop.run("sinks", "resume")
+    shop.server.settle()
+    shop.place = [workdir / "later"]
+    shop.run("backup", *shop.place)
+    correct(EVE)  # This one is repeated, so the backup's version must not return.
+    shop.server.settle()
+
+    shop.expire()
+    shop.run("event-retention", "clear", shop.name)
+    shop.recover("--yes")
+    assert shop.users() == [ANN, ANN, "bob", "bob", "fixed"]
+    shop.delete_project()
+    shop.run("project", "create", "second")
+    shop.recover("--into", "second", "--yes")
+    assert shop.users("second") == [ANN, ANN, "bob", "bob", "fixed"]
+
+
+@pytest.mark.costly
+def test_a_correction_that_was_pending_at_a_restore_is_not_undone(shop, workdir):
+    with shop.paused():
+        shop.correct(shop.old["fixed"], {"event": "fixed", "distinct_id": "fixed"})
+        shop.run("backup", *shop.place)
+    shop.server.stop()
+    run("restore", *shop.place, "--data", workdir / "restored")
+    shop.start(name="restored")
+    wait_for(lambda: shop.request("POST", "query", {"sql": "SELECT 1"}).status == 200)
+    shop.place = [workdir / "later"]
+    shop.run("backup", *shop.place)
+    shop.run("sinks", "resume")
+    shop.delete_project()
+    shop.run("project", "create", "second")
+    shop.recover("--into", "second", "--yes")
+    assert shop.users("second") == [ANN, ANN, "bob", "bob", "deleted", EVE]
+
+
+@pytest.mark.costly
 def test_a_restore_undoes_erasures_from_a_given_time(shop, workdir):
     leaked = shop.key("events:read")
     shop.server.append(personal("a"), unix=True)
