@@ -25,8 +25,8 @@
                 " WHERE project = ?1 AND id > ?2 ORDER BY id LIMIT ?3")                      \
     X(REJECTED_NEWEST, "SELECT id, received_ms, position, door, reason, text FROM rejected"  \
                        " WHERE project = ?1 AND id < ?2 ORDER BY id DESC LIMIT ?3")          \
-    X(BEGIN, "BEGIN")                                                                        \
-    X(END, "COMMIT")
+    X(BEGIN, "SAVEPOINT reading")                                                            \
+    X(END, "RELEASE reading")
 
 enum reader_statement {
 #define X(sym, text) READ_##sym,
@@ -40,7 +40,8 @@ struct store_reader {
     struct sqlite3_stmt *st[READ_COUNT];
 };
 
-/* One snapshot over several statements; give it up soon: it keeps checkpoints from ending. */
+/* One snapshot over several statements; give it up soon: it keeps checkpoints from ending.
+ * The calls can be nested. */
 int reader_begin(struct store_reader *r, struct err *e) MUST_CHECK;
 void reader_end(struct store_reader *r);
 

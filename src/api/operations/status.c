@@ -21,6 +21,7 @@
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/delivered.h"
+#include "store/reader.h"
 #include "store/restore/backup_record.h"
 #include "store/sql.h"
 #include "worker/job.h"
@@ -81,14 +82,19 @@ int manage_delivery_read_with(struct store_reader *reader, struct manage_deliver
 {
     struct sqlite3 *db = store_reader_db(reader);
     int64_t lost = 0;
-    int r = queue_project_status(reader, d->project, &d->status, e);
+    int r = reader_begin(reader, e);
 
+    if (r != 0) {
+        return r;
+    }
+    r = queue_project_status(reader, d->project, &d->status, e);
     r = r != 0 ? r : mutation_count(db, d->project, &d->mutations, e);
     if (r == 0) {
         r = sql_numbers(
             db, "SELECT 1 FROM (" DELIVERED_LOSSES ") JOIN projects USING (name) WHERE id = ?2",
             SQL_ARGS(SQL_TEXT(SLICE("")), SQL_INT(d->project)), &lost, e);
     }
+    reader_end(reader);
     d->lost = lost != 0;
     return r;
 }
