@@ -6,6 +6,7 @@
 #include "os/os.h"
 #include "store/pipelines/pipelines.h"
 #include "store/projects/project_deletion.h"
+#include "store/reader.h"
 #include "store/sql.h"
 
 #define INTERVAL_MS 5000
@@ -123,8 +124,13 @@ static int put_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
         return 1;
     }
     int r = call_reader(call, &reader, e);
-    r = r != 0 ? r : queue_project_status(reader, d.project, &d.status, e);
+    r = r != 0 ? r : reader_begin(reader, e);
+    if (r != 0) {
+        return r;
+    }
+    r = queue_project_status(reader, d.project, &d.status, e);
     r = r != 0 ? r : mutation_count(store_reader_db(reader), d.project, &d.mutations, e);
+    reader_end(reader);
     jw_object(call->out, NULL);
     jw_text(call->out, "project", db_column(row, 1));
     jw_uint(call->out, "pipelines_failing", (uint64_t)sqlite3_column_int64(row, 2));
