@@ -68,11 +68,20 @@ struct sqlite3 *store_reader_db(struct store_reader *r)
 
 int reader_begin(struct store_reader *r, struct err *e)
 {
-    return db_run(r->st[READ_BEGIN], "begin to read", e);
+    int code = r->depth > 0 ? 0 : db_run(r->st[READ_BEGIN], "begin to read", e);
+
+    if (code == 0) {
+        r->depth++;
+    }
+    return code;
 }
 
 void reader_end(struct store_reader *r)
 {
+    ensure(r->depth > 0);
+    if (--r->depth > 0) {
+        return;
+    }
     struct err ignored;
     int code = db_run(r->st[READ_END], "end reading", &ignored);
 

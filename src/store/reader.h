@@ -25,8 +25,8 @@
                 " WHERE project = ?1 AND id > ?2 ORDER BY id LIMIT ?3")                      \
     X(REJECTED_NEWEST, "SELECT id, received_ms, position, door, reason, text FROM rejected"  \
                        " WHERE project = ?1 AND id < ?2 ORDER BY id DESC LIMIT ?3")          \
-    X(BEGIN, "SAVEPOINT reading")                                                            \
-    X(END, "RELEASE reading")
+    X(BEGIN, "BEGIN")                                                                        \
+    X(END, "COMMIT")
 
 enum reader_statement {
 #define X(sym, text) READ_##sym,
@@ -38,6 +38,7 @@ enum reader_statement {
 struct store_reader {
     struct sqlite3 *db;
     struct sqlite3_stmt *st[READ_COUNT];
+    unsigned depth; /* calls of reader_begin that have not ended */
 };
 
 /* One snapshot over several statements; give it up soon: it keeps checkpoints from ending.

@@ -44,6 +44,26 @@ static void test_life(void **state)
     (void)state;
 }
 
+static void test_a_status_keeps_the_snapshot_of_its_caller(void **state)
+{
+    struct kit k;
+    struct queue_receipt receipt;
+    struct queue_project_status status;
+
+    kit_start(&k);
+    assert_int_equal(kit_put(&k, k.alpha, 1, "{}", &receipt), 0);
+    assert_int_equal(reader_begin(k.reader, &k.e), 0);
+    assert_int_equal(queue_project_status(k.reader, k.alpha, &status, &k.e), 0);
+    assert_int_equal(kit_deliver(&k, &receipt.event_id, 1), 0);
+    assert_int_equal(queue_project_status(k.reader, k.alpha, &status, &k.e), 0);
+    assert_int_equal(status.pending, 1);
+    reader_end(k.reader);
+    assert_int_equal(queue_project_status(k.reader, k.alpha, &status, &k.e), 0);
+    assert_int_equal(status.pending, 0);
+    kit_end(&k);
+    (void)state;
+}
+
 /* Delivered ids that follow one another are removed together, whatever projects they are of; gaps
  * stay, and those that are gone already are passed over. */
 static void test_delivered_runs(void **state)
@@ -479,6 +499,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_life),
+        cmocka_unit_test(test_a_status_keeps_the_snapshot_of_its_caller),
         cmocka_unit_test(test_delivered_runs),
         cmocka_unit_test(test_a_delivery_that_cannot_be_counted),
         cmocka_unit_test(test_ids_are_not_used_again),
