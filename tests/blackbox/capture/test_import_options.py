@@ -197,7 +197,8 @@ def test_a_file_gets_one_warning_for_missing_ids_and_one_for_missing_zones(clien
     client.server.cli("project", "set", client.name, "--timezone", "America/New_York", check=0)
     for text in (HEADER + "order,ann,2024-02-01,1,paid\n" * 3, line(timestamp="2024-02-01") * 3):
         ids, times = dry_run(client, text).splitlines()
-        assert "--id COLUMN" in ids and "--timezone ZONE" in times and "America/New_York" in times
+        assert "--id COLUMN, unless these rows are already imported" in ids
+        assert "--timezone ZONE" in times and "America/New_York" in times
         assert load(client, text) == ((1, 2, 0), f"{ids}\n{times}\n")
     assert "--id COLUMN" in dry_run(client, lines([mixpanel("e", "u", insert_id=None)]))
     assert dry_run(client, umami("s,,1,,/,").replace("screen", "country").replace("event_name", "hostname")) == ""

@@ -44,6 +44,14 @@ class Shop(Persons):
     def start(self, *flags, name="data"):
         self.server = self.other.server = self.make_server(*flags, "--query-time-ms", "60s", name=name, env=EAGER)
 
+    def move_to(self, clickhouse):
+        """Deliveries are paused afterwards."""
+        self.run("clickhouse", "copy", "--clickhouse-url", clickhouse.url, "--final")
+        self.server.stop()
+        shutil.rmtree(self.server.data / "engine")
+        self.sql = clickhouse.sql
+        self.start("--clickhouse-url", clickhouse.url, "--query-table", "on", name=self.server.data.name)
+
     def run(self, *args, code=0):
         result = self.server.cli(*map(str, args), check=code)
         return result.stdout + result.stderr
@@ -178,11 +186,7 @@ def test_the_recovery_of_a_lost_engine_leaves_out_users_whose_events_had_expired
 
 def test_recovery_into_an_external_clickhouse(shop, clickhouse):
     shop.run("backup", *shop.place)
-    shop.run("clickhouse", "copy", "--clickhouse-url", clickhouse.url, "--final")
-    shop.server.stop()
-    shutil.rmtree(shop.server.data / "engine")
-    shop.sql = clickhouse.sql
-    shop.start("--clickhouse-url", clickhouse.url, "--query-table", "on")
+    shop.move_to(clickhouse)
     assert "deliveries are paused" in shop.recover("--yes", code=1)
     shop.run("sinks", "resume")
     before = [row for row in shop.rows() if row["distinct_id"] != EVE]
@@ -223,7 +227,8 @@ def test_a_restore_carries_erasures_and_revocations_forward(shop, workdir):
 
 
 @pytest.mark.costly
-def test_an_event_is_recovered_if_a_restore_had_undone_its_correction(shop, workdir):
+@pytest.mark.parametrize("engine", ["embedded", "external"])
+def test_an_event_is_recovered_if_a_restore_had_undone_its_correction(shop, workdir, engine, request):
     def correct(user):
         shop.correct(shop.old[user], {"event": "fixed", "distinct_id": user})
 
@@ -242,6 +247,9 @@ def test_an_event_is_recovered_if_a_restore_had_undone_its_correction(shop, work
     shop.server.settle()
     shop.place = [workdir / "later"]
     shop.run("backup", *shop.place)
+    if engine == "external":
+        shop.move_to(request.getfixturevalue("clickhouse"))
+        shop.run("sinks", "resume")
     correct(EVE)  # This one is repeated, so the backup's version must not return.
     shop.server.settle()
 
@@ -249,6 +257,8 @@ def test_an_event_is_recovered_if_a_restore_had_undone_its_correction(shop, work
     shop.run("event-retention", "clear", shop.name)
     shop.recover("--yes")
     assert shop.users() == [ANN, ANN, "bob", "bob", "fixed"]
+    if engine == "external":
+        shop.run("project", "delete", shop.name, "--yes", "--reviewed")
     shop.delete_project()
     shop.run("project", "create", "second")
     shop.recover("--into", "second", "--yes")
