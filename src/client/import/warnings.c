@@ -174,12 +174,11 @@ static void check_period(struct import_warnings *w, const struct import_event *e
         time_us / 1000000 >= p->first_live_us / 1000000) {
         w->warned_of_overlap = true;
         timefmt_us(when, p->first_live_us);
-        warn(
-            w,
-            "the import overlaps the project's live events, and what both services recorded counts "
-            "twice unless it has the same ID; to stop at the first live event, pass --before "
-            "%.19sZ",
-            when);
+        warn(w,
+             "the import overlaps the project's live events, or an earlier import with another "
+             "source; what both recorded counts twice unless it has the same ID. If they record "
+             "the same activity, pass --before %.19sZ",
+             when);
     }
     if (!w->warned_of_erasure && p->last_erasure_us != 0 && time_us < p->last_erasure_us) {
         w->warned_of_erasure = true;
