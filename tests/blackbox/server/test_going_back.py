@@ -144,6 +144,26 @@ def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, 
 
 
 @pytest.mark.costly
+def test_events_that_are_resent_to_a_recovered_project_end_up_once(shop):
+    shop.run("backup", *shop.place)
+    shop.delete_project()
+    shop.run("project", "create", shop.name)
+    shop.recover("--into", shop.name, "--yes")
+    shop.correct(shop.old["fixed"], {"event": "100", "distinct_id": "corrected"})
+    shop.delete(shop.old["deleted"])
+    shop.server.settle()
+
+    shop.capture_all([{"event": "100", "distinct_id": user, "uuid": uuid} for user, uuid in shop.old.items()])
+    shop.server.settle()
+    shop.server.stop()
+    shop.start()  # A start ends the pause between two searches for duplicates.
+    shop.server.settle()
+    wait_for(lambda: shop.sql(f"SELECT count() FROM {TABLE} FINAL WHERE project = '{shop.name}'") == "6")
+    assert shop.users() == [ANN, ANN, "bob", "bob", "corrected", EVE]
+    assert problems(shop.server) == set()
+
+
+@pytest.mark.costly
 def test_a_recovery_builds_persons_and_reports_queued_events_and_keys(shop):
     shop.capture("0", distinct_id="device")
     shop.server.settle()
