@@ -121,14 +121,17 @@ def arguments_of_table_functions(world, outside):
     ]
 
 
+@pytest.mark.costly
 def test_every_table_function(world, outside):
     arguments = arguments_of_table_functions(world, outside)
     functions = names(world, "SELECT name FROM system.table_functions")
     assert len(functions) > 80
     refused, answered = try_all(world, [f"SELECT * FROM {f}({a})" for f in functions for a in arguments])
     assert {sql.split("(")[0].split()[-1] for sql, _, _ in answered} <= {
-        "numbers", "numbers_mt", "generateSeries", "generate_series", "primes", "values"}
-    assert not [sql for sql, _, _ in answered if "DEFAULT" in sql.split(", ")[0]]
+        "numbers", "numbers_mt", "generateSeries", "generate_series", "primes", "values", "SQLStandardValues"}
+    # SQLStandardValues is FROM (VALUES ...). It takes no structure, so it returns the definition as a row of text.
+    assert [(sql.split("(")[0], body) for sql, _, body in answered if "DEFAULT" in sql.split(", ")[0]] == [
+        ("SELECT * FROM SQLStandardValues", b"x String DEFAULT file(\\'../marker.txt\\')\na\n")]
     assert len(answered) >= 8
     # As the right side of IN a table function needs no FROM.
     try_all(world, [f"SELECT 'x' IN {f}({a})" for f in functions for a in arguments[1:7] + arguments[-4:-2]])
