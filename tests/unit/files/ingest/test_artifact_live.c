@@ -49,6 +49,10 @@ static void test_a_live_writer_is_left_alone(void **state)
     (void)state;
     registry_set_patience(&k->artifact->registry, NEVER, NEVER);
     int fd = begin_large(k, &bytes);
+    /* The writer counts a piece before it updates the offset, so wait for a second piece. */
+    bytes_wanted += UPLOAD_PIECE_BYTES;
+    kit_send(fd, bytes + SENT, UPLOAD_PIECE_BYTES);
+    kit_await(k, bytes_came);
     /* What is written is not synced yet, so nobody hears of it. */
     expect_offset(k, 0, false);
     expect_header(k, "Upload-Length", "2097229");
@@ -58,7 +62,7 @@ static void test_a_live_writer_is_left_alone(void **state)
     expect_header(k, "Upload-Offset", "0");
     expect_header(k, "Retry-After", "1");
     assert_int_equal(kit_receipt(k), 409);
-    kit_send(fd, bytes + SENT, LARGE - SENT);
+    kit_send(fd, bytes + SENT + UPLOAD_PIECE_BYTES, LARGE - SENT - UPLOAD_PIECE_BYTES);
     assert_int_equal(kit_receive(k, fd), 204);
     expect_offset(k, LARGE, true);
     expect_stored(k, slice_of(bytes, LARGE));
