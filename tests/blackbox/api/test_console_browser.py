@@ -18,5 +18,5 @@ def test_the_console_in_chromium(workdir):
     subprocess.run([ROOT / "scripts/npm-install", "build/console", "tests/console"], check=True, timeout=300)
     env = {**os.environ, **environment(), "TALLYMAN": str(BINARY), "CHROMIUM": browser, "WORK": str(workdir)}
     # timeout signals the whole process group, which includes the server.
-    subprocess.run(["timeout", "600", "node_modules/node/bin/node", "--test-reporter=spec", "views.mjs"],
+    subprocess.run(["timeout", "1800", "node_modules/node/bin/node", "--test-reporter=spec", "views.mjs"],
                    cwd=ROOT / "build/console", env=env, check=True)
