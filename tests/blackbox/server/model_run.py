@@ -332,7 +332,8 @@ class Run(Mistakes):
         # In an external ClickHouse, rows from before the project's creation could be another server's.
         predated = self.clickhouse_servers() and any(name in ("old", "behind") for _, name, *_ in project.versions)
         review = ["--reviewed"] if project.needs_review or predated else []
-        self.server.cli("project", "delete", project.name, *review, "--yes", "--wait", "90", check=0)
+        self.server.cli("project", "delete", project.name, *review, "--yes", "--wait", str(BUILD_SECONDS),
+                        timeout=BUILD_SECONDS + 10, check=0)
         assert project.bucket.keys() == []
         project.optional.update(key for key, *_ in project.versions)
         self.forget_keys(project)
