@@ -101,7 +101,7 @@ class Export(Client):
     def exported(self):
         """Waits for everything captured so far, checks the bucket, and returns the rows."""
         until = now()
-        self.wait_status(lambda status: (status["cursor"] or "") > until)
+        wait_for(lambda: self.wait_to_reach(until), self.show)
         manifests = list(self.manifests().values())
         for before, after in zip(manifests, manifests[1:]):
             assert (before["window_end"], before["mark"]) == (after["window_start"], after["previous_mark"])
