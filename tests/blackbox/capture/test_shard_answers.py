@@ -9,7 +9,7 @@ import pytest
 from both_engines import EAGER, serving
 from export_client import server_flags
 from mutation_client import edit_database
-from shard_site import BUILD_SECONDS, Site
+from shard_site import BUILD_SECONDS, Site, run_verify
 from test_property_columns import FASTER, OTHERS
 from test_session_table import PERIOD, view
 
@@ -190,7 +190,7 @@ def test_the_events_and_sessions_span_the_shards(sites):
         assert list(map(int, parts)) == [int(count) for count in site.shards.each(
             f"SELECT count() FROM {site.database}.events_v2 FINAL")]
         assert {column["state"] for column in site.request("GET", "columns").json["columns"]} == {"ready"}
-        site.server.cli("query-table", "verify", check=0)
+        run_verify(site.server, check=0)
 
 
 def test_views(sites):

@@ -8,7 +8,7 @@ from mutation_client import TABLE
 from person_client import identify
 from real_shards import CLUSTER, LossyLink, RealShards, cluster_entry
 from session_checks import stored_events
-from shard_site import BUILD_SECONDS, Site, crowd, retry_now, uuids
+from shard_site import BUILD_SECONDS, Site, crowd, retry_now, run_verify, uuids
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration
@@ -87,7 +87,7 @@ def check_all(site, events):
     site.check_events(events)
     assert site.call("get-trend", "trend", 200, {"days": 2})["totals"][0]["events"] == len(events)
     assert stored_events(site) == len(events)
-    site.server.cli("query-table", "verify", check=0)
+    run_verify(site.server, check=0)
     wait_for(lambda: not site.problems(), site.problems)
 
 

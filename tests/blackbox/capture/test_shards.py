@@ -11,7 +11,7 @@ from export_client import ENV, now, server_flags
 from mutation_client import TABLE, edit_database
 from person_client import event, identify
 from session_checks import STORED, stored_events
-from shard_site import Site, crowd, remove_old_parts_soon, retry_now, uuids
+from shard_site import Site, crowd, remove_old_parts_soon, retry_now, run_verify, uuids
 from stored_text import holders
 from test_clickhouse_listener import Project as Dashboard
 from test_webhooks import Hook, receiving
@@ -102,7 +102,7 @@ def test_every_revision_of_an_event_goes_to_its_home(site):
     assert [site.get(item["uuid"])["event"]["distinct_id"] for item in events[18:30]] == [
         f"delivered{n}" for n in range(12)]
     assert stored_events(site) == len(current)
-    site.server.cli("query-table", "verify", check=0)
+    run_verify(site.server, check=0)
     assert dashboard(site, "SELECT count(), uniqExact(project) FROM events").data == b"%d\t1\n" % len(current)
 
 
@@ -207,7 +207,7 @@ def test_reports_and_sql_read_each_shard_s_session_table_and_property_columns(si
              f"WHERE project = '{site.name}' SETTINGS mutations_sync = 1")
     browsers = site.call("get-traffic", "traffic", 200, {"days": 2})["browsers"]
     assert {row["value"]: row["count"] for row in browsers} == {"stored": there, "Firefox": len(events) - there}
-    assert "session table differs" in site.server.cli("query-table", "verify", check=1).stderr
+    assert "session table differs" in run_verify(site.server, check=1).stderr
     for shard in site.shards:
         overwrite(shard.sql, site.name, properties="''")
     sql = "SELECT JSONExtractString(properties, '$browser') AS browser, count() FROM events GROUP BY browser"

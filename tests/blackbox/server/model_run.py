@@ -26,7 +26,7 @@ from mutation_client import TABLE, edit_database
 from person_client import Persons
 from real_minio import S3Relay
 from released_tables import add_released_tables
-from shard_site import BUILD_SECONDS
+from shard_site import BUILD_SECONDS, run_verify
 from stored_text import holders
 from waiting import wait_for
 
@@ -245,27 +245,24 @@ class Run(Mistakes):
         assert stalls or not missing, f"the archive of {project.name} lacks {sorted(missing)}"
         self.down |= outage
 
-    def run_verify(self):
-        return self.server.cli("query-table", "verify", "--timeout", str(BUILD_SECONDS), timeout=BUILD_SECONDS + 10)
-
     def wait_for_misdated_changes(self):
         """The embedded engine shares a wrong clock. Its changes from then reach the sessions through a comparison
         after the next start, which waits for the retentions."""
         if not self.clickhouse_servers() and any(project.misdated for project in self.projects):
             for project in self.projects:
                 project.wait_for_retention()
-            wait_for(lambda: self.run_verify().returncode == 0, seconds=BUILD_SECONDS)
+            wait_for(lambda: run_verify(self.server).returncode == 0, seconds=BUILD_SECONDS)
 
     def verify_query_table(self, exit_code=0):
         """A failure shows both tables, and whether the difference lasts."""
         def rows(columns, table):
             return self.sql(f"SELECT project, received_at, distinct_id, {columns} FROM {table} ORDER BY 1, 2")
 
-        result = self.run_verify()
+        result = run_verify(self.server)
         if result.returncode != exit_code:
             print(rows("event, revision, is_deleted, inserted_at", TABLE))
             print(rows("names, is_state, version, checked_ms, part_count, stale_hours", "tallyman.sessions_v1"))
-            raise AssertionError(f"{result}; a second attempt: {self.run_verify()}")
+            raise AssertionError(f"{result}; a second attempt: {run_verify(self.server)}")
 
     def expire(self, project, user):
         project, user = self.with_old_events(project, user)

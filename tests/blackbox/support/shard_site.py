@@ -15,6 +15,11 @@ def retry_now(server):
         server.cli("sinks", action, check=0)
 
 
+def run_verify(server, check=None):
+    """On busy shards, the comparison can outlast the command's default timeout."""
+    return server.cli("query-table", "verify", "--timeout", str(BUILD_SECONDS), timeout=BUILD_SECONDS + 10, check=check)
+
+
 def remove_old_parts_soon(clickhouse):
     """A physical erasure waits for replaced parts, which a server keeps for eight minutes."""
     for table in clickhouse.sql("SELECT name FROM system.tables WHERE database = 'tallyman' "
