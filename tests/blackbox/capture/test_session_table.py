@@ -499,7 +499,7 @@ def test_what_is_missing_is_built_again(server, loss):
     except AssertionError as error:  # The server may notice the first damaged part, and empty the table meanwhile.
         assert "Cancelled mutating parts" in str(error)
     assert site.totals() == (2, 2, 2)
-    server.settle()
+    server.settle(seconds=300)  # The sessions of all the module's projects are built again.
     site.tamper("browser = 'stored', origins = toString(['', '', '', '', '', '', 'stored', '', ''])")
     assert listed(site.report(), "browsers") == {"stored": 2}
     site.tamper("browser = '', origins = toString(arrayWithConstant(9, ''))")
