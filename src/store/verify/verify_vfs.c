@@ -31,6 +31,7 @@ struct ro_file {
     struct sqlite3_file base;
     struct sqlite3_file *under; /* NULL: an empty file */
     const char *name;           /* SQLite's, valid as long as the file */
+    int flags;                  /* for opening `under` */
     bool unread;                /* a read failed */
     enum index_owner owner;
     void **region;
@@ -49,6 +50,23 @@ static struct ro_file *file_of(struct sqlite3_file *f)
 static struct sqlite3_file *under_of(struct sqlite3_file *f)
 {
     return file_of(f)->under;
+}
+
+/* Leaves `under` NULL for a WAL that is missing or empty: xAccess does not tell those apart. */
+static int open_under(struct ro_file *f)
+{
+    struct sqlite3_file *under = (struct sqlite3_file *)(void *)(f + 1);
+    int there = 1;
+    int r = SQLITE_OK;
+
+    if ((f->flags & SQLITE_OPEN_WAL) != 0) {
+        r = vfs_under->xAccess(vfs_under, f->name, SQLITE_ACCESS_EXISTS, &there);
+    }
+    if (r == SQLITE_OK && there != 0) {
+        r = vfs_under->xOpen(vfs_under, f->name, under, f->flags, NULL);
+        f->under = r == SQLITE_OK ? under : NULL;
+    }
+    return r;
 }
 
 /* ---- bytes ---- */
@@ -72,6 +90,11 @@ static int ro_close(struct sqlite3_file *base)
 
 static int ro_read(struct sqlite3_file *base, void *to, int n, sqlite3_int64 offset)
 {
+    /* The server may have written to a WAL that was empty when it was opened. */
+    if (under_of(base) == NULL && open_under(file_of(base)) != SQLITE_OK) {
+        file_of(base)->unread = true;
+        return SQLITE_IOERR_READ;
+    }
     struct sqlite3_file *under = under_of(base);
     if (under == NULL) {
         memset(to, 0, (size_t)n);
@@ -290,27 +313,19 @@ static int ro_open(struct sqlite3_vfs *self, const char *name, struct sqlite3_fi
                    int *flags_out)
 {
     struct ro_file *f = file_of(base);
-    int there = 1;
-    int r = SQLITE_OK;
     (void)self;
     memset(f, 0, sizeof *f);
     if (name == NULL || (flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL)) == 0) {
         return SQLITE_CANTOPEN; /* sorters keep to memory: verify.c sets temp_store */
     }
-    flags = (flags & ~NEVER) | SQLITE_OPEN_READONLY;
-    if ((flags & SQLITE_OPEN_WAL) != 0) {
-        r = vfs_under->xAccess(vfs_under, name, SQLITE_ACCESS_EXISTS, &there);
-    }
-    if (r == SQLITE_OK && there != 0) {
-        f->under = (struct sqlite3_file *)(void *)(f + 1);
-        r = vfs_under->xOpen(vfs_under, name, f->under, flags, NULL);
-    }
+    f->name = name;
+    f->flags = (flags & ~NEVER) | SQLITE_OPEN_READONLY;
+    int r = open_under(f);
     if (r != SQLITE_OK) {
         return r;
     }
-    f->name = name;
     if (flags_out != NULL) {
-        *flags_out = flags;
+        *flags_out = f->flags;
     }
     f->base.pMethods = &methods;
     return SQLITE_OK;
