@@ -25,6 +25,8 @@ B ?= build$(if $(filter-out release,$(V)),/$(V))
 CC ?= cc
 AR ?= ar
 CCACHE := $(shell command -v ccache)
+# Debug information names the checkout ".", so that ccache can reuse an object in another clone.
+COMPILE_C = $(CCACHE) $(CC) -fdebug-prefix-map="$$PWD"=.
 PREFIX ?= /usr/local
 
 VERSION := 0.6.0
@@ -116,7 +118,7 @@ $(foreach l,$(LAYERS),$(eval $(call layer_rules,$(l))))
 $(B)/obj/%.o: src/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CCACHE) $(CC) $(ALL_CFLAGS) -MMD -MP -c $< -o $@
+	$(Q)$(COMPILE_C) $(ALL_CFLAGS) -MMD -MP -c $< -o $@
 
 # Under a sanitizer, optimizing any but the busiest layers takes longer than it saves.
 ifneq ($(filter asan tsan,$(V)),)
@@ -134,7 +136,7 @@ $(B)/obj/base/blake3.o: ALL_CFLAGS += $(BLAKE3_CFLAGS)
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CCACHE) $(CC) -std=c17 -O2 -g -w $(filter -fsanitize=address%,$(CFLAGS_$(V))) $(BLAKE3_CFLAGS) $(CPPFLAGS) -c $< -o $@
+	$(Q)$(COMPILE_C) -std=c17 -O2 -g -w $(filter -fsanitize=address%,$(CFLAGS_$(V))) $(BLAKE3_CFLAGS) $(CPPFLAGS) -c $< -o $@
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.S $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,AS,$@)
@@ -143,12 +145,12 @@ $(B)/obj/http/head.o: ALL_CFLAGS += $(LLHTTP_CFLAGS)
 $(B)/obj/llhttp/%.o: $(LLHTTP_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CCACHE) $(CC) -std=c17 -w $(CFLAGS_$(V)) $(CFLAGS) $(LLHTTP_CFLAGS) $(CPPFLAGS) -c $< -o $@
+	$(Q)$(COMPILE_C) -std=c17 -w $(CFLAGS_$(V)) $(CFLAGS) $(LLHTTP_CFLAGS) $(CPPFLAGS) -c $< -o $@
 
 $(B)/obj/tests/%.o: tests/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CCACHE) $(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
+	$(Q)$(COMPILE_C) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
 
 # $(call require,LIBRARY,HEADER,CONDITION) checks the header that the compiler finds, which pkg-config may not know.
 require = echo '_Static_assert($(3), "too old");' | $(CC) $(CPPFLAGS) $(CFLAGS) -include $(2) -fsyntax-only -x c - || \
@@ -269,7 +271,7 @@ $(B)/obj/bench/pg_%.o: ALL_CFLAGS += $(LIBPQ_CFLAGS)
 $(B)/obj/bench/%.o: %.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CCACHE) $(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
+	$(Q)$(COMPILE_C) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
 $(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,files)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
