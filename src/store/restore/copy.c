@@ -7,6 +7,9 @@
  * copy is written without a sync and with no journal on the disk, and synced afterwards: what it
  * holds up is bounded by reading the database once.
  *
+ * A server that starts during the copy cannot see a reader with an index in memory, and may
+ * overwrite pages that are still to be read. Such a copy counts only if the files did not change.
+ *
  * Power failure: a copy that was cut is a file that nobody names. Answers: all errors; a server
  * that comes or goes meanwhile is waited for. */
 #include "store/restore/copy.h"
@@ -77,20 +80,6 @@ static int copy_view(struct copying *c, const char *to)
     return r == 0 ? copy_pages(c) : r;
 }
 
-static int copy_once(struct copying *c, const char *path, const char *name, const char *to)
-{
-    int r = verify_open_read_only(path, name, &c->from, c->e);
-    if (r == 0) {
-        r = copy_view(c, to);
-    }
-    int closed = sqlite3_close(c->into);
-    ensure(closed == SQLITE_OK);
-    (void)sqlite3_close(c->from);
-    c->into = NULL;
-    c->from = NULL;
-    return r;
-}
-
 /* An empty file that SQLite then finds: with our mode, and never an older one. */
 static int make_file(const char *to, struct err *e)
 {
@@ -100,6 +89,29 @@ static int make_file(const char *to, struct err *e)
     }
     int r = os_close(fd);
     return r < 0 ? err_os(e, r, "make", to) : 0;
+}
+
+static int copy_once(struct copying *c, const char *path, const char *name, const char *to)
+{
+    struct verify_signature before;
+    int r = verify_sign(path, &before, c->e);
+    if (r == 0) {
+        r = make_file(to, c->e);
+    }
+    if (r != 0) {
+        return r;
+    }
+    r = verify_open_read_only(path, name, &c->from, c->e);
+    if (r == 0) {
+        r = copy_view(c, to);
+    }
+    bool shared_index = c->from != NULL && verify_vfs_live(c->from);
+    int closed = sqlite3_close(c->into);
+    ensure(closed == SQLITE_OK);
+    (void)sqlite3_close(c->from);
+    c->into = NULL;
+    c->from = NULL;
+    return !shared_index && verify_files_changed(path, &before) ? VERIFY_AGAIN : r;
 }
 
 static int sync_file(const char *to, struct err *e)
@@ -127,7 +139,7 @@ int store_copy(const char *data, const char *name, const char *to, store_copy_pr
     char path[VERIFY_PATH_MAX];
     struct copying c = {.progress = progress, .ctx = ctx, .e = e};
     struct os_stat st = {0};
-    uint64_t deadline_ns = os_clock_mono_ns() + PATIENCE_NS;
+    uint64_t deadline_ns = 0; /* counts from the first failed attempt, which may be long */
     int n = snprintf(path, sizeof path, "%s/%s", data, name);
     if (n < 0 || (size_t)n >= sizeof path) {
         return err_set(e, ERR_IO, "the path of the data directory is too long");
@@ -136,17 +148,20 @@ int store_copy(const char *data, const char *name, const char *to, store_copy_pr
     if (r == -ENOENT || (r == 0 && st.size == 0)) {
         return err_set(e, ERR_NOT_FOUND, "%s does not exist", name);
     }
-    r = r < 0 ? err_os(e, r, "stat", path) : make_file(to, e);
-    while (r == 0) {
-        r = copy_once(&c, path, name, to);
-        if (r != VERIFY_AGAIN) {
-            break;
-        }
-        if (os_clock_mono_ns() > deadline_ns) {
+    if (r < 0) {
+        return err_os(e, r, "stat", path);
+    }
+    while ((r = copy_once(&c, path, name, to)) == VERIFY_AGAIN) {
+        if (deadline_ns == 0) {
+            deadline_ns = os_clock_mono_ns() + PATIENCE_NS;
+        } else if (os_clock_mono_ns() > deadline_ns) {
             return err_set(e, ERR_STORE_BUSY, "%s is in use and could not be read", name);
         }
+        r = os_unlink(to);
+        if (r < 0) {
+            return err_os(e, r, "remove", to);
+        }
         (void)sqlite3_sleep(PAUSE_MS);
-        r = 0;
     }
     return r == 0 ? sync_file(to, e) : r;
 }

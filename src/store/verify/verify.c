@@ -448,14 +448,13 @@ static int run_once(struct verify_run *v, const char *path, const struct verify_
 static bool disturbed(const struct verify_run *v, const char *path,
                       const struct verify_signature *before, int r)
 {
-    struct verify_signature after;
     if (r == 0 && (v->result->live || v->result->violations == 0)) {
         return false;
     }
     if (v->result->live) {
         return true; /* it cuts its log when it stops, under our hands */
     }
-    return verify_sign(path, &after, NULL) != 0 || memcmp(&after, before, sizeof after) != 0;
+    return verify_files_changed(path, before);
 }
 
 /* How often was looked, and how long there was nothing to be seen. */

@@ -44,6 +44,7 @@ int verify_sign(const char *path, struct verify_signature *s, struct err *e)
     int r = look_at(path, "", &st, s->db_head, sizeof s->db_head, &s->db, e);
     s->db_size = st.size;
     s->inode = st.inode;
+    s->db_mtime_ms = st.mtime_ms;
     if (r == 0) {
         r = look_at(path, "-wal", &st, s->wal_head, sizeof s->wal_head, &s->wal, e);
         s->wal_size = st.size;
@@ -53,6 +54,12 @@ int verify_sign(const char *path, struct verify_signature *s, struct err *e)
         s->journal_size = st.size;
     }
     return r;
+}
+
+bool verify_files_changed(const char *path, const struct verify_signature *before)
+{
+    struct verify_signature now;
+    return verify_sign(path, &now, NULL) != 0 || memcmp(&now, before, sizeof now) != 0;
 }
 
 bool verify_files(struct verify_run *v, const struct verify_signature *s)

@@ -28,6 +28,7 @@ bool verify_vfs_unread(struct sqlite3 *db);
 struct verify_signature {
     bool db, wal, journal;
     uint64_t db_size, wal_size, journal_size, inode;
+    uint64_t db_mtime_ms;
     unsigned char db_head[100];
     unsigned char wal_head[32];
     unsigned char journal_head[28];
@@ -36,6 +37,8 @@ struct verify_signature {
 struct verify_run;
 /* Never while the database is open: it closes files, and the process's locks go with those. */
 int verify_sign(const char *path, struct verify_signature *s, struct err *e) MUST_CHECK;
+/* Also true if the files cannot be read. The same restriction applies. */
+bool verify_files_changed(const char *path, const struct verify_signature *before);
 /* What they say before SQLite is asked. True: there is no more to check. */
 bool verify_files(struct verify_run *v, const struct verify_signature *s);
 
