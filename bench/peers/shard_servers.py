@@ -1,13 +1,10 @@
 """The shards of the tests, set up as an operator would, for the benchmark and `make run-cluster`."""
 
 import pathlib
-import sys
 from collections.abc import Sequence
 
 from tests.blackbox.support.ports import free_port
-
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "tests/blackbox/support"))
-from tests.blackbox.support.real_shards import RealShards  # noqa: E402
+from tests.blackbox.support.real_shards import RealShards
 
 
 class Shards(RealShards):

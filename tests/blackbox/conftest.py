@@ -21,7 +21,7 @@ import time
 import cpu_time
 import pytest
 from ports import free_port
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytest_plugins = ["tiers"]
 pytest.register_assert_rewrite("model_external", "model_mistakes", "model_project", "model_run")
@@ -44,7 +44,7 @@ HOST = {"TZ": "Pacific/Chatham", "LANG": "de_DE.UTF-8", "LC_MESSAGES": "C"}
 class UnixConnection(http.client.HTTPConnection):
     """http.client over a Unix socket."""
 
-    def __init__(self, path, timeout=30):
+    def __init__(self, path, timeout=HANG_SECONDS):
         super().__init__("localhost", timeout=timeout)
         self.path = path
 
@@ -81,7 +81,7 @@ class Server:
         self.binary = BINARY
         self.args = list(args)
         self.wrapper = list(wrapper)
-        self.env = {**self.defaults, **os.environ, **(env or {})}
+        self.env = {"TALLYMAN_QUERY_TIME_MS": f"{HANG_SECONDS}s", **self.defaults, **os.environ, **(env or {})}
         self.port = port or free_port()
         self.host = "127.0.0.1"
         self.log_path = self.data.parent / f"serve-{self.data.name}.log"
@@ -103,7 +103,7 @@ class Server:
         return [*self.wrapper, self.binary, "serve", "--data", str(self.data),
                 "--listen", f"{self.host}:{self.port}", *self.args]
 
-    def start(self, wait=True, timeout=60):
+    def start(self, wait=True, timeout=HANG_SECONDS):
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(self.command(), stdout=log, stderr=log,
                                             stdin=subprocess.DEVNULL, env=self.env)
@@ -111,7 +111,7 @@ class Server:
             self.wait_alive(timeout)
         return self
 
-    def wait_alive(self, timeout=60):
+    def wait_alive(self, timeout=HANG_SECONDS):
         def responds():
             assert self.process.poll() is None, f"the server ended with {self.process.returncode}:\n{self.log}"
             with contextlib.suppress(OSError):
@@ -119,7 +119,7 @@ class Server:
 
         wait_for(responds, lambda: f"the server:\n{self.log}", timeout)
 
-    def stop(self, timeout=30):
+    def stop(self, timeout=HANG_SECONDS):
         """SIGTERM, and the exit code."""
         if self.process is None:
             return None
@@ -129,7 +129,7 @@ class Server:
             return self.process.wait(timeout)
         except subprocess.TimeoutExpired:
             self.process.kill()
-            self.process.wait(10)
+            self.process.wait(HANG_SECONDS)
             raise AssertionError(f"the server did not stop:\n{self.log}")
         finally:
             self.process = None
@@ -138,17 +138,15 @@ class Server:
         """SIGKILL."""
         cpu_time.before_kill(self.process.pid)
         self.process.kill()
-        self.process.wait(10)
+        self.process.wait(HANG_SECONDS)
         self.process = None
 
-    def connection(self, unix=False, timeout=30):
+    def connection(self, unix=False, timeout=HANG_SECONDS):
         if unix:
             return UnixConnection(self.socket_path, timeout)
         return http.client.HTTPConnection(self.host, self.port, timeout=timeout)
 
-    def request(self, method, target, body=None, headers=None, unix=False, timeout=None):
-        if timeout is None:  # longer than any time that a test allows its queries
-            timeout = 150 if "--query-time-ms" in self.args or "TALLYMAN_QUERY_TIME_MS" in self.env else 30
+    def request(self, method, target, body=None, headers=None, unix=False, timeout=HANG_SECONDS):
         conn = self.connection(unix, timeout)
         try:
             conn.request(method, target, body=body, headers=headers or {})
@@ -159,7 +157,7 @@ class Server:
     def get(self, target, **kw):
         return self.request("GET", target, **kw)
 
-    def append(self, batch, unix=False, headers=None, timeout=30):
+    def append(self, batch, unix=False, headers=None, timeout=HANG_SECONDS):
         """POST of a batch (dict) or raw body (bytes or str)."""
         body = batch if isinstance(batch, (bytes, str)) else json.dumps(batch)
         if isinstance(body, str):
@@ -167,7 +165,7 @@ class Server:
         return self.request("POST", "/v1/events", body,
                             {"Content-Type": "application/json", **(headers or {})}, unix, timeout)
 
-    def settle(self, project=None, seconds=90):
+    def settle(self, project=None, seconds=HANG_SECONDS):
         """`tallyman wait`: returns once the engine is ready and everything accepted so far is applied."""
         body = json.dumps({"timeout": seconds, **({"project": project} if project else {})})
         response = self.request("POST", "/api/v1/wait", body, {"Content-Type": "application/json"}, True, seconds + 30)
@@ -187,7 +185,7 @@ class Server:
         return result
 
 
-def tallyman(*args, timeout=120, **kw):
+def tallyman(*args, timeout=HANG_SECONDS, **kw):
     kw.setdefault("stdin", subprocess.DEVNULL) if "input" not in kw else None
     return subprocess.run([BINARY, *args], capture_output=True, text=True, timeout=timeout, **kw)
 
@@ -279,7 +277,7 @@ def kill_with_children(process):
         for pid in cpu_time.family(process.pid):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-    process.wait(10)
+    process.wait(HANG_SECONDS)
 
 
 @pytest.fixture

@@ -9,6 +9,7 @@ import { createRequire } from 'node:module'
 import { chromium } from 'playwright-core'
 import { build, stop } from 'esbuild'
 import { intake } from './harness.mjs'
+import { HANG_MS } from './server.mjs'
 
 const MODULES = path.join(path.dirname(createRequire(import.meta.url).resolve('playwright-core/package.json')), '..')
 // The full browser builds a window for each context, which takes five times the CPU time.
@@ -74,7 +75,7 @@ export async function withPage(source) {
   const page = await context.newPage()
   page.errors = []
   page.on('pageerror', (error) => page.errors.push(error.message))
-  page.setDefaultTimeout(40000)
+  page.setDefaultTimeout(HANG_MS)
   await page.goto(`${site.url}/x.html?utm_source=x`)
   const leave = async () => {
     await context.close()

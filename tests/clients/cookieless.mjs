@@ -17,7 +17,7 @@ async function visit(server, token, number) {
     await page.evaluate(init({ ...QUIET, cookieless_mode: 'always', request_batching: false })({ ...server, token }))
     // Each test page has its own port, which would be part of $host.
     await page.evaluate("posthog.capture('$pageview', { $host: location.hostname })")
-    await until('the page view', async () => (await server.api('/api/v1/status')).queue.receipts > number, 60)
+    await until('the page view', async () => (await server.api('/api/v1/status')).queue.receipts > number)
     assert.deepEqual(await page.evaluate('[document.cookie, localStorage.length]'), ['', 0])
     return await page.evaluate('navigator.userAgent')
   } finally {
@@ -33,7 +33,7 @@ standalone('posthog-js: cookieless visitors get a daily ID, and their address is
   await server.cli('project', 'set', 'shop', '--cookieless')
   const personal = [...ADDRESSES]
   for (const number of ADDRESSES.keys()) personal.push(await visit(server, token, number))
-  await server.drained(150)
+  await server.drained()
 
   const rows = await server.query('select *, toDate(received_at) as day from raw_events order by event_id', 'shop')
   const [first, again, other] = rows
@@ -45,4 +45,4 @@ standalone('posthog-js: cookieless visitors get a daily ID, and their address is
   const stored = [JSON.stringify(rows), server.log, ...queue].join()
   assert.deepEqual(personal.filter((text) => stored.includes(text)), [])
   await server.stop()
-}, { seconds: 300, pool: 'browser' })
+}, { pool: 'browser' })

@@ -16,7 +16,7 @@ import { withPage } from './browser.mjs'
 import { eventsOf } from './expect.mjs'
 import { source as posthogSource, init as posthogInit, QUIET } from './posthog_js.mjs'
 import { source as segmentSource, init as segmentInit } from './segment_next.mjs'
-import { Tallyman, request, until } from './server.mjs'
+import { HANG_MS, Tallyman, request, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 import { seven } from './values.mjs'
 
@@ -102,7 +102,7 @@ function meets(sdk, status, prepare) {
       await full.filled
       const content = send()
       content.catch(() => {})
-      await until('it is refused', () => proxy.events.some((r) => r.status !== undefined), 30)
+      await until('it is refused', () => proxy.events.some((r) => r.status !== undefined))
       const [first] = proxy.events
       full.refused.arrive()
       assert.equal(first.status, status)
@@ -114,7 +114,7 @@ function meets(sdk, status, prepare) {
       await content
       const given = proxy.events.filter((r) => r.acknowledged).flatMap((r) => eventsOf(r, project))
       assert.deepEqual(given.map((e) => e.name).sort(), [...seven].sort(), 'acknowledged events')
-      await until('they are in ClickHouse', async () => (await rows(world, project)).length >= 7, 40, 200)
+      await until('they are in ClickHouse', async () => (await rows(world, project)).length >= 7, { pause: 200 })
       const there = await rows(world, project)
       assert.deepEqual(there.map((row) => row.uuid).sort(), given.map((e) => e.uuid).sort())
     } finally {
@@ -143,7 +143,7 @@ function meetsRateLimit(sdk, status, prepare) {
       close.push(() => proxy.close())
       const content = (await prepare({ token, proxy, url: proxy.url }, close))()
       content.catch(() => {})
-      await until('it is refused', () => proxy.events.some((r) => r.status !== undefined), 30)
+      await until('it is refused', () => proxy.events.some((r) => r.status !== undefined))
       assert.deepEqual([proxy.events[0].status, proxy.events[0].answerHeaders['retry-after']], [status, '10'])
       await limit(0)
       await content
@@ -157,7 +157,7 @@ function meetsRateLimit(sdk, status, prepare) {
 
 const acknowledged = (t, count = 7) =>
   until(`${count} events are acknowledged`, () =>
-    t.proxy.events.filter((r) => r.acknowledged).flatMap((r) => eventsOf(r, '')).length >= count, 80)
+    t.proxy.events.filter((r) => r.acknowledged).flatMap((r) => eventsOf(r, '')).length >= count)
 
 function posthogNode(mode) {
   return (t) => {
@@ -176,7 +176,7 @@ const segmentNode = (t) => {
   const analytics = new Analytics({ writeKey: t.token, host: t.url })
   return async () => {
     seven.forEach((event) => analytics.track({ userId: 'u', event }))
-    await analytics.closeAndFlush({ timeout: 80000 })
+    await analytics.closeAndFlush({ timeout: HANG_MS })
   }
 }
 

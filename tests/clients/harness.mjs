@@ -14,7 +14,7 @@ import { DatabaseSync } from 'node:sqlite'
 import path from 'node:path'
 import { Proxy } from './proxy.mjs'
 import { eventsOf, refusedOf } from './expect.mjs'
-import { until } from './server.mjs'
+import { TEST_MS, until } from './server.mjs'
 import { queuedText } from './queued_text.mjs'
 
 const tests = []
@@ -24,9 +24,9 @@ export function intake(name, run, heavy = false) {
   intakeOf({ name, run, heavy })
 }
 
-// The same with more of a test's own: checkStore, checkColumns, seconds for a part, direct (no proxy of ours).
+// The same with more of a test's own: checkStore, checkColumns, direct (no proxy of ours).
 export function intakeOf(entry) {
-  tests.push({ seconds: 120, ...entry, wanted: [], refused: 0, later: [] })
+  tests.push({ ...entry, wanted: [], refused: 0, later: [] })
 }
 
 class Test {
@@ -85,9 +85,9 @@ class Test {
     return ids
   }
 
-  async untilAcknowledged(count, seconds = 40) {
+  async untilAcknowledged(count) {
     await until(`${count} events are acknowledged (${this.acknowledged().size} are)`,
-      () => this.acknowledged().size >= count, seconds)
+      () => this.acknowledged().size >= count)
     assert.equal(this.acknowledged().size, count, 'acknowledged events')
   }
 
@@ -100,7 +100,7 @@ class Test {
   async guard(part, fn) {
     let timer
     const limit = new Promise((_, reject) => {
-      timer = setTimeout(() => reject(new Error(`not done after ${this.seconds} s`)), this.seconds * 1000)
+      timer = setTimeout(() => reject(new Error(`not done after ${TEST_MS} ms`)), TEST_MS)
     })
     try {
       await Promise.race([fn(), limit])

@@ -51,7 +51,7 @@ async function careful(what, fn) {
 async function close() {
   for (const fn of world.closing.splice(0).reverse()) await careful('closing', fn)
   await careful('the browser', closeBrowser)
-  await careful('processes', () => until('nothing is left behind', () => leftBehind(dir).length === 0, 10))
+  await careful('processes', () => until('nothing is left behind', () => leftBehind(dir).length === 0))
   for (const line of leftBehind(dir)) trouble.push(`left behind: ${line}`)
 }
 

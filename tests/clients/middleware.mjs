@@ -51,7 +51,7 @@ standalone('Express middleware: server events add no pages and keep the source o
     const found = await server.query(`SELECT event, session_id, JSONExtractString(properties, '$current_url') AS url
       FROM events WHERE event IN ('$pageview', '$exception') OR NOT startsWith(event, '$')`, 'shop')
     return found.length === 11 && found
-  }, 90, 500)
+  }, { pause: 500 })
   for (const page of pages) await page.context().close()
   assert.deepEqual(failures, [])
   assert.deepEqual(rows.find(({ event }) => event === 'signup'), {
@@ -77,4 +77,4 @@ standalone('Express middleware: server events add no pages and keep the source o
     signupChannels: ['email'],
   })
   await server.stop()
-}, { seconds: 300, pool: 'browser' })
+}, { pool: 'browser' })

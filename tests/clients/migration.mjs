@@ -8,7 +8,7 @@ import { gunzipSync, gzipSync } from 'node:zlib'
 import { bundle, launched } from './browser.mjs'
 import { actionsOf, ANSWERS, EVENTS_OF_EACH_PERSON, REVENUE_BY_FIRST_CAMPAIGN, timeOf, VISITS } from './migration_visits.mjs'
 import { source as segmentSource } from './segment_next.mjs'
-import { Tallyman, until } from './server.mjs'
+import { HANG_MS, Tallyman, until } from './server.mjs'
 import { inline } from './snippet.mjs'
 import { standalone } from './standalone.mjs'
 
@@ -65,7 +65,7 @@ function writeExport(folder, events, actions) {
 // Plays a visit in a new tab, and waits after each step until its event has been acknowledged.
 async function play(context, siteUrl, visit, recorded) {
   const page = await context.newPage()
-  page.setDefaultTimeout(60000)
+  page.setDefaultTimeout(HANG_MS)
   for (const [step, [action, ...args]] of visit.steps.entries()) {
     const time = timeOf(visit, step)
     await context.clock.setFixedTime(time)
@@ -130,9 +130,9 @@ standalone('posthog-js: after a move with the old key and an import, the query g
 
   const rows = async (sql) => (await server.query(sql, 'shop')).map(Object.values)
   const check = async () => {
-    await server.drained(120)
+    await server.drained()
     await until('persons are delivered',
-      async () => JSON.parse(await server.cli('person', 'status', 'shop', '--json')).pending === 0, 120, 500)
+      async () => JSON.parse(await server.cli('person', 'status', 'shop', '--json')).pending === 0, { pause: 500 })
     const persons = await rows(`SELECT arraySort(groupArray(toUnixTimestamp64Milli(timestamp))) AS times
       FROM person_events GROUP BY person_id ORDER BY times`)
     assert.deepEqual(persons.map(([times]) => times), EVENTS_OF_EACH_PERSON)
@@ -149,7 +149,7 @@ standalone('posthog-js: after a move with the old key and an import, the query g
   await check()
   assert.deepEqual((await server.api('/api/v1/status')).problems, [])
   await server.stop()
-}, { seconds: 480, pool: 'browser' })
+}, { pool: 'browser' })
 
 standalone('posthog-js: with flags_api_host, flags come from the old host and events go to Tallyman', async (world) => {
   const server = new Tallyman(world.dir, 'flags-elsewhere')
@@ -171,8 +171,8 @@ standalone('posthog-js: with flags_api_host, flags come from the old host and ev
   await page.goto(siteUrl)
   await page.waitForFunction("posthog.__loaded && posthog.getFeatureFlag('checkout') === 'new'")
   await until('the use of the flag is stored', async () =>
-    (await server.query("SELECT 1 FROM events WHERE event = '$feature_flag_called'", 'shop')).length > 0, 120, 500)
+    (await server.query("SELECT 1 FROM events WHERE event = '$feature_flag_called'", 'shop')).length > 0, { pause: 500 })
   assert.deepEqual([...paths], ['/flags/'])
   await page.close()
   await server.stop()
-}, { seconds: 240, pool: 'browser' })
+}, { pool: 'browser' })

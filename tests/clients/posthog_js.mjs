@@ -39,11 +39,11 @@ const gzip = (r) => r.body[0] === 0x1f && r.body[1] === 0x8b
 // Chromium carries 64 KiB of a page's beacons: what is more is lost by the SDK.
 async function shapes(t, page, { burst, pad, atOnce, judge }) {
   const names = Array.from({ length: burst }, (_, i) => `burst ${i}`)
-  await until('the first page view', () => t.acknowledged().size >= 1, 40)
+  await until('the first page view', () => t.acknowledged().size >= 1)
   await page.evaluate(CALLS)
   await page.click('#b')
   const before = CALLED.length + 2
-  await until('the calls', () => t.acknowledged().size >= before, 40)
+  await until('the calls', () => t.acknowledged().size >= before)
   if (atOnce) { // The SDK's flush timer must not take the events from its queue while the page is being left.
     await page.evaluate('{ const set = setTimeout; window.setTimeout = (f, ms, ...a) => set(f, ms >= 1000 ? 600000 : ms, ...a); 0 }')
   }
@@ -104,14 +104,14 @@ const tried = (t) => t.requests.map((r) => r.answered ?? r.fault ?? r.status)
 
 const kept = (what, rules, judge = () => {}) =>
   fault(what, rules, async (t) => {
-    await t.untilAcknowledged(7, 60)
+    await t.untilAcknowledged(7)
     judge(t)
     t.wants(seven, 'later')
   })
 
 const lost = (what, rules, status) =>
   fault(what, rules, async (t, page) => {
-    await until('the answer', () => t.requests.some((r) => r.answered), 20)
+    await until('the answer', () => t.requests.some((r) => r.answered))
     await sleep(8000) // longer than its first pause
     assert.deepEqual(tried(t), [status], 'it does not try again')
     assert.deepEqual(await page.evaluate('window.failed'), [status])
@@ -147,7 +147,7 @@ inBrowser('posthog-js: an anonymous visit, a sign-in and a second device are one
     t.wants('visit', '$identify', 'visit', '$identify', 'purchase')
     t.onColumns(async () => {
       await until('the person is delivered',
-        async () => (await t.server.api(`/api/v1/projects/${t.project}/persons/status`)).pending === 0, 90)
+        async () => (await t.server.api(`/api/v1/projects/${t.project}/persons/status`)).pending === 0)
       const rows = await t.server.query(`SELECT toUInt8(count()) AS events, toUInt8(uniqExact(distinct_id)) AS ids,
         min(JSONHas(p.properties, 'laptop') AND JSONHas(p.properties, 'phone')) AS merged
         FROM person_events LEFT JOIN persons AS p USING person_id GROUP BY person_id`, t.project)

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { intake } from './harness.mjs'
+import { HANG_MS } from './server.mjs'
 
 const PROGRAM = `
 import sys
@@ -19,7 +20,7 @@ function scenario(name, gzip, ...rules) {
   intake(`posthog-python: ${name}`, async (t) => {
     t.rules(...rules)
     await promisify(execFile)(process.env.POSTHOG_PYTHON, ['-c', PROGRAM, t.token, t.url, String(gzip)],
-      { timeout: 90000, env: { PYTHONUTF8: '1' } })
+      { timeout: HANG_MS, env: { PYTHONUTF8: '1' } })
     assert.ok(rules.every((rule) => rule.times === 0), 'the fault was injected')
     t.wants(Array.from({ length: 19 }, (_, i) => `e${i}`), 'nan', '$set')
     t.onColumns((rows) => {

@@ -54,7 +54,7 @@ standalone('printed snippets: each records every view of a single-page site and 
       const missing = snippets.filter((snippet) => viewsOf(snippet).length < expected.length)
       assert.ok(missing.length === 0, `too few of ${expected} from ${missing.map(({ where }) => where)}; ${failures}`)
       return true
-    }, 90, 500)
+    }, { pause: 500 })
   }
   await step(({ page, root }) => page.goto(url + root), '')
   await step(async ({ page, routing, code }) => {
@@ -90,4 +90,4 @@ standalone('printed snippets: each records every view of a single-page site and 
   assert.deepEqual(failures, [])
   world.notes.push(`${printed.length} printed analytics snippets were run`)
   await server.stop()
-}, { seconds: 400, pool: 'browser' })
+}, { pool: 'browser' })

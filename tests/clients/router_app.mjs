@@ -11,6 +11,7 @@ const SOURCE = `
 import { createElement as h } from 'react'
 import { createRoot } from 'react-dom/client'
 import { BrowserRouter, HashRouter, Link, useLocation } from 'react-router'
+import { HANG_MS } from './server.mjs'
 
 const { root, routing } = document.body.dataset
 function Page() {
@@ -56,7 +57,7 @@ export async function newVisitor(where, failures, options = {}) {
   const context = await (await launched()).newContext({ userAgent: USER_AGENT, ...options })
   await context.addInitScript(NOT_AUTOMATED)
   const page = await context.newPage()
-  page.setDefaultTimeout(120000)
+  page.setDefaultTimeout(HANG_MS)
   page.on('pageerror', (error) => failures.push(`${where}: ${error.message}`))
   page.on('request', (r) => /^(data:|http:\/\/127\.0\.0\.1:)/.test(r.url()) || failures.push(`${where}: ${r.url()}`))
   page.on('response', (r) => r.status() >= 400 && failures.push(`${where}: ${r.status()} for ${r.url()}`))

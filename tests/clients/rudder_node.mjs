@@ -18,7 +18,7 @@ function client(t, options = {}) {
   })
 }
 
-const heard = (t, count) => until(`${count} events are answered for`, () => t.told.good + t.told.bad === count, 40)
+const heard = (t, count) => until(`${count} events are answered for`, () => t.told.good + t.told.bad === count)
 
 async function shapes(t, gzip) {
   const a = client(t, { gzip })

@@ -5,7 +5,7 @@ import { PostHog } from 'posthog-node-5'
 import { inBrowser } from './browser.mjs'
 import { intake } from './harness.mjs'
 import { init, QUIET, source } from './posthog_js.mjs'
-import { until } from './server.mjs'
+import { HANG_MS, until } from './server.mjs'
 
 const distinctId = 'customer-7'
 
@@ -56,7 +56,7 @@ for (const mode of ['v0', 'v1']) {
 intake('@segment/analytics-node options: an unknown path is not acknowledged', async (t) => {
   const client = new Analytics({ writeKey: t.token, host: t.url, path: '/wrong/events', maxRetries: 0 })
   client.track({ userId: distinctId, event: 'misdirected' })
-  await client.closeAndFlush({ timeout: 10000 })
+  await client.closeAndFlush({ timeout: HANG_MS })
   assertNotAcknowledged(t, '/wrong/')
 })
 
@@ -88,7 +88,7 @@ inBrowser('posthog-js options: an unknown path prefix is not acknowledged', {
   init: (t) => init({ ...QUIET, api_host: `${t.url}/wrong`, request_batching: false })(t),
   async run(t, page) {
     await page.evaluate("posthog.capture('misdirected')")
-    await until('a response', () => t.proxy.requests.some((r) => r.method !== 'GET' && r.status), 40)
+    await until('a response', () => t.proxy.requests.some((r) => r.method !== 'GET' && r.status))
     assertNotAcknowledged(t, '/wrong/')
   },
 })

@@ -54,7 +54,7 @@ const fault = (what, more, rule, kept = true) =>
       if (kept) {
         await t.untilAcknowledged(THREE.length)
       } else {
-        await until('all are refused', () => rule.times === 0, 20)
+        await until('all are refused', () => rule.times === 0)
         await sleep(4000) // longer than its first pause
         assert.ok(t.requests.every((r) => r.answered), 'it does not try again')
       }

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { Analytics } from '@segment/analytics-node'
 import { intake } from './harness.mjs'
 import { odd, seven } from './values.mjs'
+import { HANG_MS } from './server.mjs'
 
 function client(t, options = {}) {
   const analytics = new Analytics({ writeKey: t.token, host: t.url, flushAt: 100, flushInterval: 60000, ...options })
@@ -32,7 +33,7 @@ async function shapes(t) {
   a.group({ userId, groupId: 'g1', traits: { plan: 'x' } }, t.heard)
   a.alias({ userId, previousId: 'anon-1' }, t.heard)
   a.track({ userId, event: 'large', properties: { s: 'x'.repeat(31 * 1024) } }, t.heard)
-  await a.closeAndFlush({ timeout: 10000 })
+  await a.closeAndFlush({ timeout: HANG_MS })
   assert.deepEqual(t.told, { good: 10, bad: 0 })
   assert.equal(t.requests[0].path, '/v1/batch')
   t.wants('plain', 'odd', 'with a uuid', '日本 😀', 'identify', 'page', 'screen', 'group', 'alias', 'large')
@@ -41,7 +42,7 @@ async function shapes(t) {
 async function bulk(t) {
   const a = client(t, { flushAt: 15 })
   for (let i = 0; i < 40; i++) a.track({ userId: 'bulk', event: `b${i}` }, t.heard)
-  await a.closeAndFlush({ timeout: 10000 })
+  await a.closeAndFlush({ timeout: HANG_MS })
   assert.equal(t.told.good, 40)
   assert.ok(t.requests.length >= 3)
   t.wants(Array.from({ length: 40 }, (_, i) => `b${i}`))
@@ -51,13 +52,13 @@ async function bulk(t) {
 async function through(t, options) {
   const a = client(t, options)
   seven.forEach((event) => a.track({ userId: 'u', event }, t.heard))
-  await a.closeAndFlush({ timeout: 45000 })
+  await a.closeAndFlush({ timeout: HANG_MS })
   const statuses = t.requests.map((r) => r.answered ?? r.fault ?? r.status)
   const { told } = t
   assert.equal(told.good, t.acknowledged().size, 'events it believes delivered')
   const b = client(t)
   b.track({ userId: 'u', event: 'later' })
-  await b.closeAndFlush({ timeout: 10000 })
+  await b.closeAndFlush({ timeout: HANG_MS })
   return [statuses, told]
 }
 

@@ -13,11 +13,16 @@ const ENGINE = path.join(path.dirname(TALLYMAN), 'tallyman-engine')
 // The host's time zone and locale must not change an answer.
 const HOST = { ...process.env, TZ: 'Pacific/Chatham', LC_ALL: 'de_DE.UTF-8' }
 
+// The limit of every wait, request and command, as in tests/blackbox/support/waiting.py.
+export const HANG_MS = 1000 * (process.env.HANG_SECONDS ?? 600)
+// A whole test gets longer, so that a wait that hangs can name itself first.
+export const TEST_MS = 2 * HANG_MS
+
 export const sleep = (ms) => new Promise((done) => setTimeout(done, ms))
 
 // Asks until the answer is true; an error counts as false.
-export async function until(what, ask, seconds = 30, pause = 50) {
-  const end = Date.now() + seconds * 1000
+export async function until(what, ask, { pause = 50 } = {}) {
+  const end = Date.now() + HANG_MS
   let last
   for (;;) {
     try {
@@ -27,7 +32,7 @@ export async function until(what, ask, seconds = 30, pause = 50) {
     } catch (error) {
       last = error
     }
-    if (Date.now() > end) throw new Error(`after ${seconds} s, still not: ${what}${last ? ` (${last.message})` : ''}`)
+    if (Date.now() > end) throw new Error(`after ${HANG_MS} ms, still not: ${what}${last ? ` (${last.message})` : ''}`)
     await sleep(pause)
   }
 }
@@ -68,10 +73,10 @@ export async function freePort() {
 // One request, its whole answer: { status, headers, body }. where is a URL, or { socketPath, path }.
 export function request(where, { method = 'GET', headers = {}, body } = {}) {
   return new Promise((resolve, reject) => {
-    const options = { method, headers, agent: false, timeout: 60000 }
+    const options = { method, headers, agent: false, timeout: HANG_MS }
     const req = typeof where === 'string' ? http.request(where, options) : http.request({ ...where, ...options })
     req.on('error', reject)
-    req.on('timeout', () => req.destroy(new Error('no answer within a minute')))
+    req.on('timeout', () => req.destroy(new Error(`no response within ${HANG_MS} ms`)))
     req.on('response', async (res) => {
       try {
         const parts = []
@@ -121,7 +126,7 @@ export class Process {
     })
     let gone
     this.ended.then((how) => (gone = how))
-    await until(`${path.basename(program)} is ready`, async () => gone !== undefined || (await ready()), 60)
+    await until(`${path.basename(program)} is ready`, async () => gone !== undefined || (await ready()))
     if (gone !== undefined) throw new Error(`${path.basename(program)} ended with ${gone}:\n${this.logEnd()}`)
     return this
   }
@@ -132,7 +137,7 @@ export class Process {
     const { child } = this
     this.child = undefined
     child.kill('SIGTERM')
-    const late = setTimeout(() => child.kill('SIGKILL'), 40000)
+    const late = setTimeout(() => child.kill('SIGKILL'), HANG_MS)
     const how = await this.ended
     clearTimeout(late)
     if (how !== 0) throw new Error(`${path.basename(child.spawnfile)} ended with ${how}:\n${this.logEnd()}`)
@@ -155,7 +160,7 @@ export class Tallyman extends Process {
   // A verb of the command line; its standard output.
   async cli(...args) {
     const child = spawn(TALLYMAN, [...args, '--data', this.data], { env: HOST, stdio: ['ignore', 'pipe', 'pipe'] })
-    const late = setTimeout(() => child.kill('SIGKILL'), 90000)
+    const late = setTimeout(() => child.kill('SIGKILL'), HANG_MS)
     let out = ''
     let err = ''
     child.stdout.setEncoding('utf8').on('data', (x) => (out += x))
@@ -185,11 +190,11 @@ export class Tallyman extends Process {
   }
 
   // The engine is up, and nothing waits for it.
-  async drained(seconds = 60) {
+  async drained() {
     await until('everything is delivered', async () => {
       await this.owner('SELECT 1')
       return (await this.api('/api/v1/status')).queue.pending === 0
-    }, seconds)
+    })
   }
 
   // The rows of a statement by the embedded engine's owner.

@@ -11,7 +11,7 @@ import { createClient } from '@clickhouse/client'
 import { CHROMIUM } from './browser.mjs'
 import { intakeOf } from './harness.mjs'
 import { standalone } from './standalone.mjs'
-import { sleep } from './server.mjs'
+import { HANG_MS, sleep } from './server.mjs'
 
 const SHARED = path.resolve(process.env.ROOT ?? '.', '../shared/clients')
 // For the suite's report.
@@ -30,7 +30,7 @@ function copy(world, name, change) {
 }
 
 // Runs a driver; its output goes to a file. Rejects when it does not end well, or within the time.
-async function drive(world, dir, [program, ...args], env, seconds) {
+async function drive(world, dir, [program, ...args], env) {
   const out = path.join(dir, `${program}.out`)
   const fd = fs.openSync(out, 'w')
   const child = spawn(process.execPath, [path.join(dir, program), ...args], {
@@ -38,7 +38,7 @@ async function drive(world, dir, [program, ...args], env, seconds) {
   })
   world.closing.push(() => child.kill('SIGKILL'))
   fs.closeSync(fd)
-  const late = setTimeout(() => child.kill('SIGKILL'), seconds * 1000)
+  const late = setTimeout(() => child.kill('SIGKILL'), HANG_MS)
   const how = await new Promise((done) => child.on('exit', (code, signal) => done(code ?? signal)))
   clearTimeout(late)
   const text = fs.readFileSync(out, 'utf8')
@@ -48,7 +48,7 @@ async function drive(world, dir, [program, ...args], env, seconds) {
 
 // acked.mjs prints "acked|unacked ID PATH NAME [sent N times]".
 async function acknowledged(world, dir, logs) {
-  const text = await drive(world, dir, ['acked.mjs', ...logs], {}, 60)
+  const text = await drive(world, dir, ['acked.mjs', ...logs], {})
   return text.split('\n').map((line) => /^acked +(\S+) (\S+) (.*)$/.exec(line)).filter(Boolean)
     .map(([, id, where, what]) => ({ id, where, what }))
 }
@@ -58,7 +58,7 @@ const id16 = (hex) => hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, '$1-$2-$3
 function drivers(what, least, runs, heavy) {
   let ids
   intakeOf({
-    name: `../shared/clients: ${what}`, heavy, seconds: 240, direct: true,
+    name: `../shared/clients: ${what}`, heavy, direct: true,
     async run(t) {
       const { world } = t
       const keys = (text) => text.replaceAll('phc_test', t.token).replaceAll('wk_test', t.token)
@@ -66,7 +66,7 @@ function drivers(what, least, runs, heavy) {
       const dir = copy(world, t.project, keys)
       const logs = path.join(dir, 'logs')
       for (const [driver, env] of runs) {
-        await drive(world, dir, [driver, 'shapes'], { TARGET: t.server.url, OUT: logs, ...env }, 200)
+        await drive(world, dir, [driver, 'shapes'], { TARGET: t.server.url, OUT: logs, ...env })
       }
       await sleep(200)
       const seen = fs.readdirSync(logs).filter((x) => x.endsWith('.jsonl'))
@@ -108,7 +108,7 @@ if (there) {
     try {
       await client.command({ query: `CREATE TABLE events (a Int32, s String, d String, n Nullable(Float64))
         ENGINE = MergeTree ORDER BY a` })
-      const text = await drive(world, dir, ['clickhouse.mjs', 'shapes'], { TARGET: url, OUT: path.join(dir, 'logs') }, 60)
+      const text = await drive(world, dir, ['clickhouse.mjs', 'shapes'], { TARGET: url, OUT: path.join(dir, 'logs') })
       assert.doesNotMatch(text, /ClickHouseError/)
       assert.equal(text.match(/^#\d+ .* (GET|POST) \//gm).length, 8, 'its requests')
       const count = await client.query({ query: "SELECT countIf(s = 'ü😀') AS n FROM events", format: 'JSONEachRow' })

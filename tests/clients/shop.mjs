@@ -2,7 +2,7 @@
 import http from 'node:http'
 import zlib from 'node:zlib'
 import { bundle, launched } from './browser.mjs'
-import { until } from './server.mjs'
+import { HANG_MS, until } from './server.mjs'
 
 const AGENT = 'Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/142.0.0.0 Safari/537.36'
 
@@ -41,9 +41,9 @@ export async function recordVisit({ query, referer }) {
   const context = await (await launched()).newContext({ userAgent: AGENT, timezoneId: 'America/New_York' })
   try {
     const page = await context.newPage()
-    page.setDefaultTimeout(60000)
+    page.setDefaultTimeout(HANG_MS)
     const arrived = (name, count = 1) =>
-      until(`${name} has arrived`, () => events.filter((e) => e.event === name).length >= count, 60)
+      until(`${name} has arrived`, () => events.filter((e) => e.event === name).length >= count)
     await page.goto(`http://127.0.0.1:${server.address().port}/products/item-1${query}`, { referer })
     await arrived('$pageview')
     await page.click('button')

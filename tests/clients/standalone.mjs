@@ -1,11 +1,13 @@
 // standalone.mjs: tests with servers of their own. Registered like those of the intake, run beside them.
+import { TEST_MS } from './server.mjs'
+
 const tests = []
 
 const POOL = 2 // tests of one pool at the same time; without a pool a test waits for none
 
 // run(world): world has dir, and what the suite put there. name is its line.
-export function standalone(name, run, { seconds = 120, pool } = {}) {
-  tests.push({ name, run, seconds, pool })
+export function standalone(name, run, { pool } = {}) {
+  tests.push({ name, run, pool })
 }
 
 export class Standalone {
@@ -35,7 +37,7 @@ export class Standalone {
     const begun = Date.now()
     let timer
     const limit = new Promise((_, reject) => {
-      timer = setTimeout(() => reject(new Error(`not done after ${t.seconds} s`)), t.seconds * 1000)
+      timer = setTimeout(() => reject(new Error(`not done after ${TEST_MS} ms`)), TEST_MS)
     })
     try {
       await Promise.race([t.run(this.world), limit])

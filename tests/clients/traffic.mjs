@@ -43,7 +43,7 @@ for (const [name, visit] of Object.entries(process.env.NEWEST ? {} : VISITS)) {
       const mean = alike.reduce((sum, event) => sum + size(event), 0) / alike.length
       assert.ok(Math.abs(mean / size(real) - 1) < 0.05, `${kind}: ${mean} bytes, but the SDK sent ${size(real)}`)
     }
-  }, { seconds: 300, pool: 'traffic' })
+  }, { pool: 'traffic' })
 }
 
 standalone('traffic: the generator follows its options and repeats itself', async () => {

@@ -55,7 +55,7 @@ standalone('tus-js-client: a backend creates uploads, and a late webhook names t
   }
 
   await until('the retention has ended',
-    () => [exact, empty, long].every((url) => !fs.existsSync(`${server.data}/uploads/${idOf(url)}.info`)), 100)
+    () => [exact, empty, long].every((url) => !fs.existsSync(`${server.data}/uploads/${idOf(url)}.info`)))
   await server.stop()
   await start()
   await cli('pipeline', 'resume', 'videos', hook.id)

@@ -100,7 +100,7 @@ export async function arrived(tus, url, file, { header, name = idOf(url) } = {})
   assert.equal(fs.readFileSync(path.join(tus.server.data, 'receipts', `${id}.json`), 'utf8'), text.trimEnd())
   assert.ok(file.bytes.equals(fs.readFileSync(path.join(tus.server.data, 'uploads', id))), 'the bytes in uploads/')
   await until(`${id} is verified at its destination`, async () =>
-    JSON.parse((await api(tus, 'artifacts', id)).text).delivery?.state === 'verified', 100)
+    JSON.parse((await api(tus, 'artifacts', id)).text).delivery?.state === 'verified')
   const there = fs.readdirSync(path.join(tus.directory, id)).sort()
   assert.deepEqual(there, [name, `${name}.manifest.jsonl`].sort())
   assert.ok(file.bytes.equals(fs.readFileSync(path.join(tus.directory, id, name))), 'the bytes at the destination')

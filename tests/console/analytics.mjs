@@ -281,7 +281,7 @@ export function analyticsTests() {
     await click('Erase person');
     await dialog.getByLabel('Reason').fill(MARKUP);
     await click('Erase person', dialog);
-    await page.locator('header .badge', { hasText: 'Done' }).waitFor({ timeout: 60000 });
+    await page.locator('header .badge', { hasText: 'Done' }).waitFor();
     await see('28 events of 2 IDs');
     await audit('erasure');
     assert.deepEqual(await server.query("SELECT uuid FROM events WHERE distinct_id IN ('ann', 'device-1')", 'site'), []);

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import axe from 'axe-core';
 import { chromium } from 'playwright-core';
-import { Tallyman, until } from '../../tests/clients/server.mjs';
+import { HANG_MS, Tallyman, until } from '../../tests/clients/server.mjs';
 
 export { until };
 
@@ -19,7 +19,7 @@ export const browser = await chromium.launch({
     '--disable-component-update', '--disable-sync'],
 });
 export const page = await browser.newPage({ viewport: DESKTOP, timezoneId: 'Europe/Berlin', locale: 'en-US' });
-page.setDefaultTimeout(20000);
+page.setDefaultTimeout(HANG_MS);
 
 const errors = [];
 page.on('pageerror', (error) => errors.push(error.message));

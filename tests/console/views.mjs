@@ -253,7 +253,7 @@ test('an archived file is counted, and found with its receipt', async () => {
   await server.cli('artifact', receipt.object_id, '--wait', '60');
   await server.cli('release', receipt.object_id);
   await open('files');
-  await page.getByRole('row', { name: 'media 0 1 1' }).waitFor({ timeout: 60000 });
+  await page.getByRole('row', { name: 'media 0 1 1' }).waitFor();
   await page.getByLabel('Object ID').fill(receipt.object_id);
   await click('Find');
   await see('-0001.jsonl.zst', dialog);

@@ -8,7 +8,7 @@ from access_kit import PROGRAMS, node, program, sdk_client, use_tool
 from capture_kit import Door, environment
 from capture_world import TABLE, Far
 from conftest import BINARY, SCRATCH, Server, free_port
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -85,5 +85,5 @@ def test_conformance(make_server, workdir, scenario):
         assert "ready\n" in proxy.stdout
         result = subprocess.run([node(), PROGRAMS / "node_modules/.bin/conformance", "server", "--scenario", scenario,
                                  "--url", f"http://127.0.0.1:{port}/mcp"],
-                                cwd=workdir, capture_output=True, text=True, timeout=120)
+                                cwd=workdir, capture_output=True, text=True, timeout=HANG_SECONDS)
     assert result.returncode == 0 and "SUCCESS" in result.stdout and " 0 failed" in result.stdout, result

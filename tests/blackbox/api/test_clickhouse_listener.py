@@ -12,7 +12,7 @@ import pytest
 from both_engines import engines, serving
 from conftest import ROOT, free_port
 from mutation_client import Client
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 PROGRAMS = ROOT / "build/dashboards"
 GO = {"default_format": "Native", "client_protocol_version": 54460}
@@ -34,7 +34,7 @@ class Project(Client):
         """Returns the response, with its body in `data`."""
         login = f"{self.name}:{self.password}" if login is None else login
         basic = {"Authorization": "Basic " + base64.b64encode(login.encode()).decode()} if login else {}
-        connection = http.client.HTTPConnection("127.0.0.1", port or self.server.listener, timeout=90)
+        connection = http.client.HTTPConnection("127.0.0.1", port or self.server.listener, timeout=HANG_SECONDS)
         try:
             connection.request("GET" if sql is None else "POST", f"{path}?{urllib.parse.urlencode(parameters)}",
                                sql.encode() if isinstance(sql, str) else sql, basic | dict(headers))
@@ -222,19 +222,21 @@ def test_native_blocks_and_frames_equal_those_of_clickhouse(shop):
 
 
 def install(name, *specs):
-    return subprocess.check_output([ROOT / "scripts/conda-install", name, *specs], text=True, timeout=600).strip()
+    return subprocess.check_output([ROOT / "scripts/conda-install", name, *specs], text=True,
+                                   timeout=HANG_SECONDS).strip()
 
 
 @pytest.fixture(scope="module")
 def programs():
     with open(ROOT / "build/dashboards.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        subprocess.run([ROOT / "scripts/npm-install", PROGRAMS, "tests/dashboards"], check=True, timeout=600)
+        subprocess.run([ROOT / "scripts/npm-install", PROGRAMS, "tests/dashboards"], check=True, timeout=HANG_SECONDS)
     return PROGRAMS
 
 
 def run(*command, **env):
-    result = subprocess.run(list(map(str, command)), env=os.environ | env, capture_output=True, text=True, timeout=300)
+    result = subprocess.run(list(map(str, command)), env=os.environ | env, capture_output=True, text=True,
+                            timeout=HANG_SECONDS)
     assert result.returncode == 0, result.stdout + result.stderr
     return result.stdout
 

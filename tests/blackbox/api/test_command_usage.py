@@ -4,6 +4,7 @@ import json
 import pytest
 from conftest import BINARY, Server, batch, event, tallyman
 from test_cli import on_terminal
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 
@@ -41,7 +42,7 @@ def test_query_commands_take_the_project_first(server, command):
 
 def test_create_and_delete_take_the_option(server):
     server.cli("project", "create", "--project", "brief", check=0)
-    server.cli("project", "delete", "--project", "brief", "--yes", "--wait", "60", check=0)
+    server.cli("project", "delete", "--project", "brief", "--yes", "--wait", str(HANG_SECONDS), check=0)
     server.cli("project", "show", "brief", check=1)
 
 
@@ -65,7 +66,7 @@ def test_import_takes_the_project_first(server):
 def test_lists_of_files_are_filtered_by_the_project(server, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     name = json.loads(server.cli("put", "shop", "-", input="reel", check=0).stdout)["object_id"]
-    server.cli("artifact", name, "--wait", "60", check=0)
+    server.cli("artifact", name, "--wait", str(HANG_SECONDS), check=0)
     for command in (["deliveries"], ["deliveries", "list"], ["packages"]):
         assert name in server.cli(*command, "shop", check=0).stdout
         assert server.cli(*command, "other", check=0).stdout == ""

@@ -7,6 +7,7 @@ import pytest
 
 from capture_kit import environment
 from conftest import BINARY, ROOT
+from waiting import HANG_SECONDS
 
 
 @pytest.mark.integration
@@ -15,7 +16,7 @@ from conftest import BINARY, ROOT
 def test_the_console_in_chromium(workdir):
     browser = shutil.which(os.environ.get("CHROMIUM", "chromium-headless-shell"))
     assert browser, "install chromium-headless-shell, or name the program in CHROMIUM"
-    subprocess.run([ROOT / "scripts/npm-install", "build/console", "tests/console"], check=True, timeout=300)
+    subprocess.run([ROOT / "scripts/npm-install", "build/console", "tests/console"], check=True, timeout=HANG_SECONDS)
     env = {**os.environ, **environment(), "TALLYMAN": str(BINARY), "CHROMIUM": browser, "WORK": str(workdir)}
     # timeout signals the whole process group, which includes the server.
     subprocess.run(["timeout", "1800", "node_modules/node/bin/node", "--test-reporter=spec", "views.mjs"],

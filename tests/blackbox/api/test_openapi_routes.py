@@ -9,6 +9,7 @@ import jsonschema
 import pytest
 from conftest import ROOT, batch, event
 from contract import closed
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 
@@ -103,14 +104,15 @@ def test_every_route_matches_its_description(server, workdir):
     pytest.param("/", id="all", marks=pytest.mark.costly)])
 def test_a_generated_typescript_client_appends_reads_and_handles_a_conflict(server, workdir, prefixes):
     subprocess.run([ROOT / "scripts/npm-install", "build/openapi-client", "tests/openapi/generator"],
-                   env={**os.environ, "npm_config_prefer_offline": "true"}, check=True, timeout=300)
+                   env={**os.environ, "npm_config_prefer_offline": "true"}, check=True, timeout=HANG_SECONDS)
     (workdir / "node_modules").symlink_to(ROOT / "build/openapi-client/node_modules")
     document = server.get("/api/v1/openapi.json").json
     document["paths"] = {path: methods for path, methods in document["paths"].items() if path.startswith(prefixes)}
     (workdir / "openapi.json").write_text(json.dumps(document))
     shutil.copy(ROOT / "tests/openapi/generator/client.mts", workdir)
     for script in ROOT / "build/openapi-client/generate.mjs", "client.mjs":
-        output = subprocess.run(["node", script, server.url], cwd=workdir, capture_output=True, text=True, timeout=180)
+        output = subprocess.run(["node", script, server.url], cwd=workdir, capture_output=True, text=True,
+                                timeout=HANG_SECONDS)
         assert output.returncode == 0, output.stdout + output.stderr
     stored, = server.get("/v1/events").json["events"]
     assert json.loads(output.stdout) == [stored["event_id"]] * 3 + ["2026-01-01T00:00:00.000Z"]

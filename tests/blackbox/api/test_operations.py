@@ -17,7 +17,7 @@ from artifact_world import Artifacts
 from capture_kit import Door, environment
 from conftest import ROOT, SCRATCH, Server, batch, tallyman, verify
 from contract import Contract
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 PROJECT_SCOPES = {"events:write", "events:read", "events:edit", "query:read", "artifacts:release", "project:manage",
                   "deliveries:read", "artifacts:write", "reports:read", "reports:write"}
@@ -258,7 +258,7 @@ def test_every_command_has_help(api):
 def test_the_document_is_valid_openapi(api):
     def validate(document):
         return json.loads(subprocess.check_output(["node", ROOT / "build/openapi/validate.mjs"],
-                                                  input=json.dumps(document).encode(), timeout=60))
+                                                  input=json.dumps(document).encode(), timeout=HANG_SECONDS))
 
     def check_object(pairs):
         assert len(dict(pairs)) == len(pairs), "a name occurs twice"
@@ -266,7 +266,7 @@ def test_the_document_is_valid_openapi(api):
             jsonschema.Draft202012Validator.check_schema(dict(pairs)["schema"])
         return dict(pairs)
 
-    subprocess.run([ROOT / "scripts/npm-install", "build/openapi", "tests/openapi"], check=True, timeout=300)
+    subprocess.run([ROOT / "scripts/npm-install", "build/openapi", "tests/openapi"], check=True, timeout=HANG_SECONDS)
     document = json.loads(api("get-openapi", None).body, object_pairs_hook=check_object)
     ids = [operation["operationId"] for methods in document["paths"].values() for operation in methods.values()]
     assert len(ids) == len(set(ids)), "an id occurs twice"

@@ -13,7 +13,7 @@ from capture_world import Far
 from clickhouse_relay import Relay
 from conftest import tallyman, verify
 from mutation_client import TABLE, Client, edit_database
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 STEPS = ["uploads", "queue", "senders", "clickhouse", "files", "tables"]
 
@@ -23,7 +23,7 @@ def delete(server, name):
 
 
 def wait_deleted(server, name):
-    wait_for(lambda: delete(server, name).status == 204, seconds=40)
+    wait_for(lambda: delete(server, name).status == 204)
 
 
 def create_again(client):
@@ -129,7 +129,7 @@ def test_a_kill_at_each_step(make_server, clickhouse, workdir):
         server.start()
         if step == STEPS[0]:
             client.call("delete-project", f"/api/v1/projects/{client.name}", 202)
-        wait_for(lambda step=step: f"at {step}" in server.log, seconds=30)
+        wait_for(lambda step=step: f"at {step}" in server.log)
         assert delete(server, client.name).json["step"] == step
         assert "being deleted" in create_again(client).json["message"]
         assert client.request("GET", "status").status == 404
@@ -157,7 +157,8 @@ def test_the_command_says_that_a_pause_blocks_the_clean_up(make_server, clickhou
     assert any(line.startswith("queue.project_deletions") and client.name in line for line in status)
     assert "still pending" in server.cli("project", "delete", client.name, "--yes", "--wait", "1", check=1).stderr
     server.cli("sinks", "resume", check=0)
-    assert "deleted" in server.cli("project", "delete", client.name, "--yes", "--wait", "90", check=0).stdout
+    assert "deleted" in server.cli("project", "delete", client.name, "--yes", "--wait", str(HANG_SECONDS),
+                                   check=0).stdout
 
 
 @pytest.mark.integration
@@ -192,7 +193,7 @@ def test_the_clean_up_waits_for_an_insert_in_flight(make_server, clickhouse, kin
     def hold_inserts(sql):
         if sql.startswith("INSERT"):
             held.set()
-            released.wait(60)
+            released.wait(HANG_SECONDS)
         return clickhouse
 
     with Relay(clickhouse) as relay:
@@ -205,7 +206,7 @@ def test_the_clean_up_waits_for_an_insert_in_flight(make_server, clickhouse, kin
             client.capture()
         else:
             client.correct(event, {"event": "late"})
-        assert held.wait(30)
+        assert held.wait(HANG_SECONDS)
         wait_for(lambda: delete(server, client.name).json["step"] == "senders")
         assert {delete(server, client.name).json["step"] for _ in range(50)} == {"senders"}
         released.set()
@@ -288,7 +289,7 @@ def test_files_block_deletion_until_verified_and_never_pass_to_a_new_project(mak
         path.unlink()
     server.start()
     server.cli("sinks", "resume", check=0)
-    wait_for(lambda: deliveries("state=verified") and "project was deleted" in str(deliveries("limit=9")), seconds=30)
+    wait_for(lambda: deliveries("state=verified") and "project was deleted" in str(deliveries("limit=9")))
     assert [path.name for path in place.glob("[!.]*")] == [new.id]
     assert [d["object_id"] for d in server.get("/api/v1/deliveries", headers=headers).json["deliveries"]] == [new.id]
     found = server.request("POST", "/api/v1/artifacts/query", json.dumps({"object_ids": [old.id, new.id]}), headers)

@@ -12,6 +12,7 @@ import pytest
 from conftest import tallyman
 from live_files import live_paths
 from test_artifact_verify import Door
+from waiting import HANG_SECONDS
 
 pytestmark = [pytest.mark.no_engine, pytest.mark.no_asan]
 
@@ -123,13 +124,13 @@ def test_names_at_the_destination(door):
     door.cli("project", "create", "named", "--directory", "place", "--identifier", "{{PROJECT}}-{{DATE}}",
              "--remote-name", "{{OBJECT_ID}}_{{FILENAME}}")
     one = door.put(b"one", name="ä one.txt", project="named")
-    door.cli("artifact", one["object_id"], "--wait", "60")
+    door.cli("artifact", one["object_id"], "--wait", str(HANG_SECONDS))
     date = time.strftime("%Y%m%d%H%M%S", time.gmtime(one["accepted_at"]))
     first = f"named-{date}/{one['object_id']}_ä_one.txt"
     assert names(place) == [first, first + ".manifest.jsonl"] and (place / first).read_bytes() == b"one"
     door.cli("project", "set", "named", "--identifier", "all-of-{{PROJECT}}", "--remote-name", "{{PACKAGE_ID_SHORT}}")
     two = door.put(b"two", project="named")
-    door.cli("artifact", two["object_id"], "--wait", "60")
+    door.cli("artifact", two["object_id"], "--wait", str(HANG_SECONDS))
     plan = next(p for p in map(json.loads, (f.read_bytes() for f in (door.server.data / "packages").glob("*.plan.json")))
                 if p["object_id"] == two["object_id"])
     second = f"all-of-named/{plan['package_id'][:24]}"
@@ -141,7 +142,7 @@ def test_names_at_the_destination(door):
         path.unlink()
     door.server.start()
     for receipt in (one, two):
-        door.cli("artifact", receipt["object_id"], "--wait", "60")
+        door.cli("artifact", receipt["object_id"], "--wait", str(HANG_SECONDS))
     assert names(place) == before, "each at its own place, and once"
 
 

@@ -17,7 +17,7 @@ import pytest
 from capture_kit import Door, assert_sound, environment, serving
 from conftest import BINARY, SCRATCH, Server, tallyman
 from fake_clickhouse import Error
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 ALL_SCOPES = ["artifacts:read", "artifacts:release", "events:edit", "events:read", "events:write", "projects:admin", "query:read"]
 
@@ -469,7 +469,7 @@ def test_large_answers(make_server):
                           stderr=subprocess.PIPE) as process:
         assert process.stdout.readline().startswith(b'{"number":')
         process.stdout.close()
-        assert process.stderr.read() == b"" and process.wait(30) in (141, -signal.SIGPIPE)  # 141 to a shell
+        assert process.stderr.read() == b"" and process.wait(HANG_SECONDS) in (141, -signal.SIGPIPE)  # 141 to a shell
 
 
 def test_engine_off(make_server):

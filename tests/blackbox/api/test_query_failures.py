@@ -12,7 +12,7 @@ pytestmark = pytest.mark.costly
 
 @pytest.fixture(scope="module", params=["embedded", "external", pytest.param("shards", marks=pytest.mark.slow)])
 def shop(request):
-    with serving(request.param, "--query-time-ms", "10m", "--engine-memory-bytes", "4GiB", env=EAGER) as server:
+    with serving(request.param, "--query-time-ms", "1h", "--engine-memory-bytes", "4GiB", env=EAGER) as server:
         shop = Client(server)
         shop.capture_all([{"event": "$pageview", "distinct_id": f"u{n}"} for n in range(20)])
         server.settle()
@@ -31,14 +31,14 @@ def test_a_running_query_stops_when_its_client_leaves(shop):
             clients[name] = stack.enter_context(contextlib.closing(shop.server.connection(unix=True)))
             clients[name].request("POST", f"/api/v1/projects/{shop.name}/query", json.dumps({"sql": sql}),
                                   {"Content-Type": "application/json"})
-            wait_for(lambda: running(name), seconds=30)
+            wait_for(lambda: running(name))
         for source in ("system.processes", "merge('system', 'processes')"):
             refused = shop.request("POST", "query", {"sql": f"SELECT query FROM {source}"})
             assert refused.json["code"] == 497
         for name, client in clients.items():
             assert running(name)
             client.close()
-            wait_for(lambda: not running(name), lambda: shop.server.log, 30)
+            wait_for(lambda: not running(name), lambda: shop.server.log)
     assert shop.request("POST", "query", {"sql": "SELECT count() AS n FROM events"}).json["data"] == [{"n": 20}]
 
 

@@ -11,6 +11,7 @@ from access_kit import tool_call
 from both_engines import serving
 from conftest import free_port
 from mutation_client import Client
+from waiting import HANG_SECONDS
 
 SLOW = "SELECT sum(number) FROM numbers(1000000000000)"
 
@@ -43,7 +44,8 @@ class Project(Client):
         else:
             port, path, body = self.server.listener, "/?cancel_http_readonly_queries_on_client_close=1", sql
             headers = {"Authorization": "Basic " + base64.b64encode(f"{self.name}:{self.secret}".encode()).decode()}
-        connection = stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)))
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
+        stack.callback(connection.close)
         connection.request("POST", path, body, headers)
         return connection
 
@@ -113,7 +115,7 @@ def test_viewers_have_a_rate_limit_of_their_own(patient_server):
 @pytest.fixture
 def patient_server():
     """Its slow queries end only when their clients leave."""
-    with serving("embedded", "--engine-memory-bytes", "2GiB", "--query-time-ms", "10m") as server:
+    with serving("embedded", "--engine-memory-bytes", "2GiB", "--query-time-ms", "1h") as server:
         server.settle()
         yield server
 

@@ -84,7 +84,7 @@ def test_validation_and_limits(server):
 
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))
 def site(request):
-    with serving(request.param, "--query-time-ms", "60s") as server:
+    with serving(request.param) as server:
         client = Client(server)
         server.allow_queries()
         batch = [{"event": event, "distinct_id": user, "timestamp": f"2025-03-{day}T10:00:00Z",

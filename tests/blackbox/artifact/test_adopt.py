@@ -14,7 +14,7 @@ from artifact_world import BODY, ENV, TUS, File
 from conftest import BINARY, tallyman
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from test_merged_packages import warc_files
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -119,7 +119,7 @@ def test_an_adopted_directory_keeps_everything_and_sends_only_the_rest(make_serv
     canner = Canner(workdir / "data", schema).stop()
     before = snapshot(canner.data)
     for command in ("serve", "--listen", "127.0.0.1:0", "--engine", "off"), ("deliver",):
-        refused = tallyman(*command, "--data", str(canner.data), timeout=30)
+        refused = tallyman(*command, "--data", str(canner.data))
         assert refused.returncode == 1 and "tallyman adopt --data" in refused.stderr
     assert snapshot(canner.data) == before
 
@@ -139,7 +139,7 @@ def test_an_adopted_directory_keeps_everything_and_sends_only_the_rest(make_serv
     assert server.request("PATCH", canner.partial.path, canner.partial.content[400:],
                           {**BODY, "Upload-Offset": "400"}).status == 204
     for file in canner.waiting, canner.partial:
-        server.cli("artifact", file.id, "--wait", "60", check=0)
+        server.cli("artifact", file.id, "--wait", str(HANG_SECONDS), check=0)
         assert (place / file.id / file.name).read_bytes() == file.content
     assert {path.name for path in place.iterdir()} == {canner.waiting.id, canner.partial.id}
     check_locations(server, canner)
@@ -271,7 +271,7 @@ def test_projects_that_cannot_be_created_must_be_renamed(make_server, workdir):
     server.cli("park", "retry", "--all", "--waiting", check=0)
     assert server.request("PATCH", partial.path, partial.content[400:], {**BODY, "Upload-Offset": "400"}).status == 204
     for file in packaged, partial:
-        server.cli("artifact", file.id, "--wait", "60", check=0)
+        server.cli("artifact", file.id, "--wait", str(HANG_SECONDS), check=0)
         assert (workdir / "place" / file.id / file.name).read_bytes() == file.content
     assert server.get(f"/api/v1/artifacts/{purged.id}").json["project"] == "example"
 
@@ -293,6 +293,6 @@ def test_waiting_files_take_the_packager_of_their_new_project(make_server, workd
     server.cli("project", "create", "crawl", "--directory", str(workdir / "place"), "--packager", "mergewarc",
                "--package-target", "1GiB", "--package-trigger", "10GiB", "--package-max-wait", "24h", check=0)
     server.cli(*(("sinks", "resume") if paused else ("park", "retry", "--all", "--waiting")), check=0)
-    server.cli("artifact", files[0].id, "--wait", "60", check=0)
+    server.cli("artifact", files[0].id, "--wait", str(HANG_SECONDS), check=0)
     package, = (workdir / "place").glob("*/*.warc.zst")
     assert package.read_bytes() == b"".join(file.content for file in sorted(files, key=lambda file: file.id))

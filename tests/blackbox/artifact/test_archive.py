@@ -723,7 +723,7 @@ def test_kill_of_server_and_deliverer_delivers_nothing_twice(own, capsys):
             if rng.random() < 0.4:
                 world.archive.faults.append(rng.choice((lost_answer(), cut(1000), cut(None), Fault(code="InternalError"))))
         for file in world.files:
-            world.wait_state(file, "verified", timeout=120)
+            world.wait_state(file, "verified")
             world.is_there(file)
         assert world.server.stop() == 0
         world.check_archive("two at once")  # the fake may notice a death late

@@ -45,7 +45,7 @@ from artifact_world import BODY, ENV, TUS, Artifacts, blake3
 from conftest import ROOT, free_port
 from real_nginx import Nginx
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import wait_ready
 
 pytestmark = pytest.mark.integration
@@ -116,7 +116,7 @@ def test_T02_two_at_once(door):
 
         def send(_, file=file, barrier=barrier):
             with door.dial() as sock:
-                barrier.wait(20)
+                barrier.wait(HANG_SECONDS)
                 with contextlib.suppress(ConnectionError):
                     sock.sendall(head_of("PATCH", file.path, {**BODY, "Upload-Offset": 0, "Content-Length": file.size, "Connection": "close"})
                                  + file.content)
@@ -469,7 +469,7 @@ def test_T20_the_shipped_configuration(door, nginx):
             killed.sendall(head_of("PATCH", file.path, {**BODY, "Upload-Offset": 0, "Content-Length": len(content)}) + content[:half])
             wait_for(lambda: door.received() == before + half, "half of it at the server, before there is more")
             killed.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        wait_for(lambda: door.head(file) == half, "the offset of what came", 20)
+        wait_for(lambda: door.head(file) == half, "the offset of what came")
         answer = proxy.say("PATCH", file.path, [*BODY.items(), ("Upload-Offset", 0)], content).fits(409, "mismatched_offset")
         assert answer.offset == half
         answer = proxy.say("PATCH", file.path, [*BODY.items(), ("Upload-Offset", half)], content[half:]).fits(204)

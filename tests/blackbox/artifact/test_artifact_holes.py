@@ -9,7 +9,7 @@ from artifact_raw import door, own  # noqa: F401 (fixtures)
 from artifact_raw import ALONE, MIB, UNKNOWN, Raw, attached, chunked, head_of, read_all, tree
 from artifact_world import BODY, TUS
 from conftest import free_port, tallyman
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -52,7 +52,7 @@ def test_hole_1_a_start_finishes_what_was_cut_off(own):
         with attached(world, f"{call}:signal=KILL:when=1", paths=[world.data / where.format(file.id)], calls="rename,fsync,fdatasync"):
             with pytest.raises((ConnectionError, AssertionError)):
                 world.say("PATCH", file.path, {**BODY, "Upload-Offset": 20000}, file.content[20000:])
-            assert world.server.process.wait(20) == -9
+            assert world.server.process.wait(HANG_SECONDS) == -9
         world.server.start()
         wait_for(lambda file=file: (world.data / "receipts" / f"{file.id}.json").exists(), "the receipt, unasked")
         world.receipt_is(file)
@@ -88,7 +88,7 @@ def test_hole_3_locks_end_with_their_holder(own):
     with world.begin(file, 100, file.size - 100) as sock:
         sock.sendall(file.content[100:20000])
         wait_for(lambda: world.server.metric("tallyman_artifact_uploads_receiving") == 1, "a writer")
-        second = tallyman("serve", "--data", str(world.data), "--listen", f"127.0.0.1:{free_port()}", *ALONE, timeout=30)
+        second = tallyman("serve", "--data", str(world.data), "--listen", f"127.0.0.1:{free_port()}", *ALONE)
         print(second.stderr)
         assert second.returncode == 1 and "another" in second.stderr, second.stderr
         assert not [p for p in os.listdir(world.data / "uploads") if p.endswith((".lock", ".stop"))]
@@ -128,7 +128,7 @@ def test_hole_4_torn_descriptions_stop_nothing(own):
     world.server.args = [*ALONE, "--partial-upload-retention-ms", "1000"]
     world.server.start()
     wait_for(lambda: not [p for f in (stale, *torn) for p in os.listdir(world.data / "uploads") if p.startswith(f.id)],
-             "their end", 30)
+             "their end")
     world.say("HEAD", stale.path, TUS).fits(404)
     assert world.head(good) == world.head(late) == 1000
     assert world.server.get("/healthz").status == 200
@@ -153,7 +153,7 @@ def test_hole_5_hole_22_what_crashes_leave_is_removed_and_no_second_copy_is_made
     for path in kept:
         path.write_bytes(b"an operator's")
     world.server.start()
-    wait_for(lambda: not any(path.exists() for path in leavings), "the end of what was left", 30)
+    wait_for(lambda: not any(path.exists() for path in leavings), "the end of what was left")
     assert all(path.read_bytes() == b"an operator's" for path in kept)
     lines = [line for line in world.server.log.splitlines() if "unrecognized files" in line]  # reported once, not at each round
     assert [("2 unrecognized files" in line, "1 unrecognized files" in line) for line in lines] == [(True, False), (False, True)], lines

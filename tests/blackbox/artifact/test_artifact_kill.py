@@ -25,7 +25,7 @@ from artifact_world import ENV, Artifacts, any_size, content_of
 from capture_world import is_alive, wait_gone
 from conftest import ROOT
 from live_files import live_copy
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED
 
 pytestmark = pytest.mark.no_engine
@@ -70,7 +70,7 @@ class Load:
     def end(self):
         self.stop.set()
         for thread in self.threads:
-            thread.join(60)
+            thread.join(HANG_SECONDS)
             assert not thread.is_alive(), "a client hangs"
         if self.failures:
             raise self.failures[0]

@@ -15,7 +15,7 @@ from artifact_world import BODY, ENV, PROJECT, TUS, Artifacts, Reply, blake3, ch
 from capture_world import traced
 from conftest import BINARY, Server
 from tracer import Attached, parse, wrapper
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -392,7 +392,7 @@ def test_verified_is_what_was_read_back(make_server, workdir):
 
     def end(process):
         process.terminate()
-        assert process.wait(30) == 0
+        assert process.wait(HANG_SECONDS) == 0
 
     process = deliver(trace)
     try:
@@ -408,7 +408,7 @@ def test_verified_is_what_was_read_back(make_server, workdir):
     finally:
         if process.poll() is None:
             process.kill()
-            process.wait(10)
+            process.wait(HANG_SECONDS)
     seen = Trace(trace, server.data)
 
     def row(state):
@@ -466,18 +466,18 @@ def test_what_must_not_be_delivered_is_parked(make_server, workdir):
                 processes.append(subprocess.Popen([BINARY, "deliver", "--data", str(server.data)], stdin=subprocess.DEVNULL, stdout=out,
                                                   stderr=out, env={**os.environ, **ENV}))
             wait_for(lambda: processes[-1].poll() is not None or b"deliver: ready" in log.read_bytes(), "a start")
-        assert processes[0].poll() is None and processes[1].wait(30) == 1, "two deliverers are at work"
+        assert processes[0].poll() is None and processes[1].wait(HANG_SECONDS) == 1, "two deliverers are at work"
         assert b"another tallyman deliver is running" in logs[1].read_bytes()
         told = {file: wait_for(lambda: (d := world.delivery(file)).get("state") in ("parked", "verified") and d,
                                "an end")
                 for file in (rotten, same, longer, good)}
         processes[0].terminate()
-        assert processes[0].wait(30) == 0
+        assert processes[0].wait(HANG_SECONDS) == 0
     finally:
         for process in processes:
             if process.poll() is None:
                 process.kill()
-                process.wait(10)
+                process.wait(HANG_SECONDS)
     assert [told[file]["state"] for file in (rotten, same, longer, good)] == ["parked", "parked", "parked", "verified"], told
     assert "the local bytes differ from the receipt" in told[rotten]["error"] and not (world.place / rotten.id).exists()
     for file, other in others.items():

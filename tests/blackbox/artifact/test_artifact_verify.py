@@ -11,6 +11,7 @@ import time
 
 import pytest
 from conftest import BINARY, Server, tallyman
+from waiting import HANG_SECONDS
 from world import SANITIZED
 
 pytestmark = pytest.mark.no_engine
@@ -63,7 +64,7 @@ def door(tmp_path_factory):
         it.cli("project", "create", "files", "--directory", "files")
         it.receipt = it.put(b"all of it\n" * 1000)
         it.id = it.receipt["object_id"]
-        it.cli("artifact", it.id, "--wait", "60")
+        it.cli("artifact", it.id, "--wait", str(HANG_SECONDS))
         yield it
     finally:
         if it.server.process is not None:
@@ -267,7 +268,7 @@ def test_verify_reads_in_bounded_memory(door, copy):
     (copy / "receipts" / f"{door.id}.json").write_text(json.dumps(receipt, separators=(",", ":")))
     limit = "" if SANITIZED else "ulimit -v 262144; "  # KiB; sanitizers take terabytes
     result = subprocess.run(["sh", "-c", limit + 'exec "$@"', "sh", BINARY, "verify", "--json", "--data", str(copy)],
-                            capture_output=True, text=True, timeout=120)
+                            capture_output=True, text=True, timeout=HANG_SECONDS)
     assert result.returncode == 3, result.stderr
     report = json.loads(result.stdout)["artifacts"]
     assert report["bytes"] >= size and any("its bytes have the BLAKE3 " in text for text in report["violations"]), report

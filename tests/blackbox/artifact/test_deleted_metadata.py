@@ -3,7 +3,7 @@ import base64
 
 import pytest
 from artifact_world import BODY, ENV, TUS
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -27,7 +27,7 @@ def test_a_deletion_removes_only_its_own_projects_metadata(make_server, workdir)
         id = server.request("POST", f"/files/?project={project}", b"x", {
             **TUS, **BODY, "Upload-Length": "1", "Upload-Metadata": "email " + base64.b64encode(email).decode()
         }).headers["location"][-32:]
-        cli("artifact", id, "--wait", 60)
+        cli("artifact", id, "--wait", str(HANG_SECONDS))
         return server.data / f"proofs/{id}.info"
 
     def wait_purged():
@@ -37,11 +37,11 @@ def test_a_deletion_removes_only_its_own_projects_metadata(make_server, workdir)
     wait_purged()
     content = deleted.read_bytes()
     cli("backup", workdir / "backup")
-    cli("project", "delete", "films", "--yes", "--wait", 60)
+    cli("project", "delete", "films", "--yes", "--wait", str(HANG_SECONDS))
     assert not deleted.exists()
 
     upload("late", b"late@example.org", "4s")  # its local copy outlives the project
-    cli("project", "delete", "late", "--yes", "--wait", 60)
+    cli("project", "delete", "late", "--yes", "--wait", str(HANG_SECONDS))
     namesake = upload("films", b"namesake@example.org")
     wait_purged()
     assert server.stop() == 0

@@ -20,7 +20,7 @@ import pytest
 from conftest import BINARY, Server, tallyman
 from live_files import live_contents
 from tracer import wrapper
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 BACKOFF_MS = "200"
@@ -144,7 +144,7 @@ class World:
         """A signal to a process that can take it, and the exit code."""
         self.until_ready()
         self.process.send_signal(signal_number)
-        code = self.process.wait(60)
+        code = self.process.wait(HANG_SECONDS)
         self.process = None
         return code
 
@@ -180,7 +180,7 @@ def world(workdir, control):
     yield made
     if made.process is not None:
         made.process.kill()
-        made.process.wait(10)
+        made.process.wait(HANG_SECONDS)
     if made.log_path.exists():
         print(made.log[-6000:])
 
@@ -243,7 +243,7 @@ def test_a_receipt_that_comes_is_delivered_at_once_and_a_second_deliverer_is_ref
     place = world.destination("alpha")
     world.start()
     world.until_ready()
-    second = tallyman("deliver", "--data", str(world.data), timeout=30)
+    second = tallyman("deliver", "--data", str(world.data))
     assert second.returncode == 1 and "another tallyman deliver is running" in second.stderr
     for i in range(3):
         a = world.accept(b"%d" % i)[0]
@@ -365,7 +365,7 @@ def test_damage_that_only_reading_shows(world):
     whole = plan.read_bytes()
     plan.write_bytes(whole[:100])
     process = world.start()
-    assert process.wait(60) == 1
+    assert process.wait(HANG_SECONDS) == 1
     assert "delivery.sqlite is damaged; it is moved aside" in world.log and (world.data / "delivery.sqlite.damaged").exists()
     place.mkdir()
     world.start()
@@ -384,7 +384,7 @@ def test_wrong_usage(world):
             (("--data", str(world.data)), {"TALLYMAN_DELIVERY_BACKOFF_MS": "soon"}, 2, "TALLYMAN_DELIVERY_BACKOFF_MS"),
             (("--data", str(world.data)), {"TALLYMAN_DELIVERY_BACKOFF_MS": "0"}, 2, "TALLYMAN_DELIVERY_BACKOFF_MS"),
             (("--date", "x"), {}, 2, "--date")):
-        result = tallyman("deliver", *args, env=dict(os.environ, **env), timeout=30)
+        result = tallyman("deliver", *args, env=dict(os.environ, **env))
         assert result.returncode == code and text in result.stderr, result.stderr
         assert not (world.data / "delivery.sqlite").exists()
 
@@ -418,7 +418,7 @@ def test_kill_at_random_points(world):
             wait_for(lambda: folders() >= goal)
             time.sleep(dice.uniform(0, 0.03))
         process.kill()
-        process.wait(10)
+        process.wait(HANG_SECONDS)
         there = {f"{p.name}/{k}": v for p in (place, other) for k, v in tree(p).items() if "/.tallyman-" not in k}
         assert there.items() <= want.items(), "a remote name shows something that is not its file"
         rounds_with_work += 0 < len(there) < len(want)
@@ -568,7 +568,7 @@ def test_the_end_cancels_a_copy(world, end):
         else:
             os.close(theirs)
             theirs = None
-            assert world.process.wait(60) == 0
+            assert world.process.wait(HANG_SECONDS) == 0
             assert "the parent process exited" in world.log
             world.process = None
     finally:
@@ -613,6 +613,6 @@ def test_a_server_and_its_deliverer(make_server, workdir):
             return process.poll() is None
         finally:
             process.kill()
-            process.wait(10)
+            process.wait(HANG_SECONDS)
 
     wait_for(alone)

@@ -13,7 +13,7 @@ import sqlite3
 import pytest
 
 from test_deliver import World, arrived, control, tree, world  # noqa: F401 (fixtures)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -68,7 +68,7 @@ def test_a_hung_destination_holds_up_its_own_project_only(world):
         process.send_signal(signal.SIGTERM)
         for tid in stopped:
             reap(tid)
-    assert process.wait(60) == 0
+    assert process.wait(HANG_SECONDS) == 0
     world.process = None
     assert "abandoning its thread" in world.log
     hung = world.artifacts[1:3]

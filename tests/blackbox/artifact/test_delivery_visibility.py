@@ -8,7 +8,7 @@ import pytest
 from archive_world import ENV
 from fake_archive import Fault
 from file_delivery import running
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def world(workdir):
 
 def wait_for_gauges(world, **expected):
     wanted = {f"tallyman_{name}": value for name, value in expected.items()}
-    wait_for(lambda: wanted.items() <= world.metrics().items(), wanted, 20)
+    wait_for(lambda: wanted.items() <= world.metrics().items(), wanted)
 
 
 def test_gauges_follow_the_backlog(world):
@@ -81,7 +81,7 @@ def test_a_held_file_shows_the_hold(make_server, workdir):
 def test_a_receipt_id_works_wherever_an_object_id_does(world):
     file = world.accept(world.directory_project())
     receipt_id = json.loads(file.receipt)["id"]
-    assert "verified" in world.cli("artifact", receipt_id, "--wait", "20").stdout
+    assert "verified" in world.cli("artifact", receipt_id, "--wait", str(HANG_SECONDS)).stdout
     assert json.loads(world.cli("receipt", receipt_id).stdout) == json.loads(file.receipt)
     world.cli("park", "retry", receipt_id)
     for endpoint in ("artifacts", "receipts"):

@@ -16,7 +16,7 @@ import pytest
 from archive_items import COLLECTION, OWNER, REASONS, Refused, Showing, decode_metadata
 from conftest import ROOT
 from fake_archive import Fault, FakeArchive, bad_gateway, cut, lost_answer, slow_down
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 
@@ -101,7 +101,7 @@ def rclone(archive, workdir, *words):
                 "FRONT_ENDPOINT": archive.front, "DISABLE_CHECKSUM": "false"}
     env = {**os.environ, "HOME": str(workdir), "RCLONE_CONFIG": str(workdir / "none.conf"),
            **{f"RCLONE_INTERNETARCHIVE_{name}": value for name, value in settings.items()}}
-    return subprocess.run(["rclone", *words], env=env, capture_output=True, text=True, timeout=60)
+    return subprocess.run(["rclone", *words], env=env, capture_output=True, text=True, timeout=HANG_SECONDS)
 
 
 def test_rclone_copies_checks_overwrites_and_deletes(archive, workdir):
@@ -144,7 +144,7 @@ def ia(archive, workdir, *words):
     proxy = archive.front
     env = {**os.environ, "HOME": str(workdir), "IA_CONFIG_FILE": str(config), "http_proxy": proxy, "HTTP_PROXY": proxy, "no_proxy": "",
            "NO_PROXY": "", "PYTHONWARNINGS": "ignore"}
-    return subprocess.run(["/usr/bin/ia", "--insecure", *words], env=env, cwd=workdir, capture_output=True, text=True, timeout=60,
+    return subprocess.run(["/usr/bin/ia", "--insecure", *words], env=env, cwd=workdir, capture_output=True, text=True, timeout=HANG_SECONDS,
                           stdin=subprocess.DEVNULL)
 
 
@@ -450,7 +450,7 @@ def test_redirects_are_followed_with_the_body(archive, workdir, hops):
     (workdir / "body").write_bytes(b"x" * 200000)
     done = subprocess.run(["curl", "-sSf", "-L", "--location-trusted", "-T", str(workdir / "body"), "-H", "Expect: 100-continue",
                            "-H", ": ".join(LOW), "-H", ": ".join(MAKE), f"{archive.s3}/{ID}/a.bin"], capture_output=True, text=True,
-                          timeout=30)
+                          timeout=HANG_SECONDS)
     assert done.returncode == 0, done.stderr
     assert [r.status for r in archive.puts(None)] == [307] * hops + [200]
     assert [r.body_bytes for r in archive.puts(None)] == [0] * hops + [200000]
@@ -596,4 +596,4 @@ def test_as_a_program(workdir):
             assert ask(urls["front"], "GET", "/_fake/violations").json == []
         finally:
             process.send_signal(signal.SIGTERM)
-        assert process.wait(10) == 0
+        assert process.wait(HANG_SECONDS) == 0

@@ -10,7 +10,7 @@ from conftest import BINARY, tallyman
 from test_backup import flip
 from test_backup_offsite import problems
 from test_merged_packages import Warcs, warc_files
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -78,7 +78,7 @@ def test_bad_files_are_named_left_out_and_given_up(make_server, workdir):
 
     server.cli("sinks", "resume", check=0)
     for file in good, repaired:
-        server.cli("artifact", file.id, "--wait", "60", check=0)
+        server.cli("artifact", file.id, "--wait", str(HANG_SECONDS), check=0)
     assert problems(server) == set()
     server.cli("project", "delete", "files", "--yes", check=0)
 
@@ -141,7 +141,8 @@ def test_a_given_up_file_is_sent_again(make_server, workdir, again):
 
     def start(command):
         operands = [] if command == "resume" else ["files", scan]
-        return subprocess.Popen(["timeout", "60", BINARY, *command.split(), *operands, "--data", server.data],
+        return subprocess.Popen(["timeout", str(HANG_SECONDS), BINARY, *command.split(), *operands,
+                                 "--data", server.data],
                                 env={**os.environ, "XDG_STATE_HOME": str(workdir / "state")}, stdout=subprocess.PIPE)
 
     with start("put --verified") as put:
@@ -154,7 +155,7 @@ def test_a_given_up_file_is_sent_again(make_server, workdir, again):
     with start(again) as put:
         sent = json.loads(put.communicate()[0])["object_id"]
     assert put.returncode == 0 and sent != lost
-    server.cli("artifact", sent, "--wait", "60", check=0)
+    server.cli("artifact", sent, "--wait", str(HANG_SECONDS), check=0)
     assert (files.place / sent / scan.name).read_bytes() == scan.read_bytes()
 
 

@@ -18,7 +18,7 @@ from live_files import live_paths
 from mutation_client import Client
 from test_merged_packages import warc_files
 from test_webhooks import Hook, receiving
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 ARCHIVE = ("--metadata-retention", "1s", "--release-grace", "1s")
 PENDING = "pending.jsonl.zst"
@@ -142,7 +142,7 @@ def test_an_archived_record_is_at_the_destination_and_in_the_410(world):
     assert files.query(file, Files(world).key("deliveries:read")).keys() == {"object_id", "error", "message"}
     assert files.call("list-ledger-parts", "ledger/parts", 200)["parts"] == [where]
     assert (files.release(file), files.withdraw(file)) == (["archived"], 409)
-    assert where["remote_name"] in world.cli("artifact", file.id, "--wait", "5").stdout
+    assert where["remote_name"] in world.cli("artifact", file.id, "--wait", str(HANG_SECONDS)).stdout
     assert world.cli("receipt", file.id).stdout.strip().encode() == file.receipt
     note = world.cli("receipt", file.id, "--signed").stdout
     assert note.splitlines()[1].encode() == file.receipt

@@ -9,7 +9,7 @@ import pytest
 from artifact_world import ENV, PROJECT, Artifacts
 from conftest import BINARY
 from live_files import live_paths
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -198,7 +198,7 @@ def test_hole_19_a_plan_that_cannot_be_read_now_is_not_packed_around(world):
         assert process.returncode and "cannot be read" in log.read_text(), log.read_text()
     finally:
         process.kill()
-        process.wait(30)
+        process.wait(HANG_SECONDS)
     assert packages(world) == {} and not list(world.data.glob("delivery.sqlite.damaged"))
     manifest.rmdir()
     aside.rename(manifest)

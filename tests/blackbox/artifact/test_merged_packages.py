@@ -13,7 +13,7 @@ import time
 import pytest
 from artifact_world import ENV, Artifacts
 from conftest import BINARY, tallyman
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -75,7 +75,7 @@ class Warcs(Artifacts):
     def states(self):
         return dict(self.rows("SELECT state, count(*) FROM packages GROUP BY state"))
 
-    def wait_all_verified(self, files, timeout=60):
+    def wait_all_verified(self, files, timeout=HANG_SECONDS):
         want = {f.id for f in files}
         there = lambda: {row[0] for row in self.rows("SELECT m.object_id FROM package_members m JOIN deliveries d"
                                                      " ON d.package_id = m.package_id WHERE d.state = 'verified'")}
@@ -201,7 +201,7 @@ def deliverer(world):
         yield process
     finally:
         process.kill()
-        process.wait(30)
+        process.wait(HANG_SECONDS)
 
 
 @pytest.mark.no_asan

@@ -121,5 +121,5 @@ def test_key_file_formats(world, template, encoding):
     project = world.archive_project()
     project.keys.write_bytes(template.format(project.account.access, project.account.secret).encode(encoding))
     file = world.accept(project)
-    world.wait_state(file, "verified", timeout=20)
+    world.wait_state(file, "verified")
     world.is_there(file)

@@ -16,7 +16,7 @@ import pytest
 from artifact_world import ENV, Artifacts, content_of
 from capture_world import wait_gone
 from conftest import BINARY, tallyman
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -56,7 +56,7 @@ def seconds(text):
 
 def wait_purged(world, files):
     for file in files:
-        wait_for(lambda: show(world, file)["local"].get("purged_at"), f"the purge of {file.id}", 120)
+        wait_for(lambda: show(world, file)["local"].get("purged_at"), f"the purge of {file.id}")
 
 
 def is_purged(world, file):
@@ -200,7 +200,7 @@ def backup_held(world, place, name):
 
 def backup_goes_on(process, place):
     process.send_signal(signal.SIGCONT)
-    out, why = process.communicate(timeout=60)
+    out, why = process.communicate(timeout=HANG_SECONDS)
     assert process.returncode == 0, (out, why)
     (tree,) = [p for p in place.iterdir() if p.is_dir()]
     assert tallyman("verify", "--data", str(tree)).returncode == 0

@@ -20,7 +20,7 @@ import pytest
 
 from fake_tus import Cut, FakeTus, Instead, Lost, Raw, Slow, Stall, Tweak, encode, text, without
 from test_cli import TALLYMAN, clean_environment, on_terminal
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -47,7 +47,7 @@ class Sender:
     def command(self, verb, *args):
         return [TALLYMAN, verb, *map(str, args)], clean_environment(self.env)
 
-    def run(self, verb, *args, timeout=60, **more):
+    def run(self, verb, *args, timeout=HANG_SECONDS, **more):
         command, env = self.command(verb, *args)
         return subprocess.run(command, env=env, capture_output=True, stdin=subprocess.DEVNULL, timeout=timeout, **more)
 
@@ -464,7 +464,7 @@ def test_receipt_that_cannot_be_printed(sender, tmp_path):
     with FakeTus(tmp_path) as fake:
         with open("/dev/full", "wb") as full:
             command, env = sender.command("put", "--project", "demo", *fake.options, file)
-            done = subprocess.run(command, env=env, stdout=full, stderr=subprocess.PIPE, timeout=60)
+            done = subprocess.run(command, env=env, stdout=full, stderr=subprocess.PIPE, timeout=HANG_SECONDS)
         assert done.returncode == 1 and b"cannot write to standard output" in done.stderr and len(sender.partial()) == 1
         check_accepted(fake, sender.put(fake, file), sender)
     assert fake.log() == ["POST", "PATCH", "HEAD"]
@@ -531,7 +531,7 @@ def test_signal_leaves_the_session(sender, tmp_path, number):
     with FakeTus(tmp_path) as fake:
         process = stalled(sender, fake, file)
         process.send_signal(number)
-        out, said = process.communicate(timeout=20)
+        out, said = process.communicate(timeout=HANG_SECONDS)
         assert process.returncode == 1 and out == b""
         session, = sender.partial()
         assert f"continue with: tallyman resume {session}\n".encode() in said
@@ -546,7 +546,7 @@ def test_json_tells_what_a_signal_left(sender, tmp_path):
         process = sender.start("put", "--project", "demo", *fake.options, "--json", first, second)
         wait_for(lambda: fake.log() == ["POST", "PATCH"])
         process.send_signal(signal.SIGTERM)
-        out, _ = process.communicate(timeout=30)
+        out, _ = process.communicate(timeout=HANG_SECONDS)
     lines = [json.loads(line) for line in out.splitlines()]
     assert process.returncode == 1 and [line["file"] for line in lines] == [str(first), str(second)]
     assert [line["error"]["code"] for line in lines] == ["stopped", "stopped"]
@@ -562,7 +562,7 @@ def test_json_of_resume(sender, tmp_path):
         process = sender.start("resume", "--json")
         wait_for(lambda: fake.log().count("PATCH") == 3)
         process.send_signal(signal.SIGTERM)
-        out, _ = process.communicate(timeout=30)
+        out, _ = process.communicate(timeout=HANG_SECONDS)
         lines = [json.loads(line) for line in out.splitlines()]
         assert {line["file"] for line in lines} == set(map(str, files))
         assert [line["error"]["code"] for line in lines] == ["stopped", "stopped"] and process.returncode == 1
@@ -577,7 +577,7 @@ def test_signal_while_waiting(sender, tmp_path):
         process = sender.start("put", "--project", "demo", *fake.options, sender.file())
         process.stderr.readline()  # "trying again in 500 s"
         process.send_signal(signal.SIGINT)
-        out, said = process.communicate(timeout=20)
+        out, said = process.communicate(timeout=HANG_SECONDS)
     assert process.returncode == 1 and out == b"" and b"continue with" in said
 
 
@@ -838,7 +838,7 @@ def test_real_door_killed_in_the_middle(door, sender):
         gate.opened.set()
         gate.through = 0
         door.start()
-        out, said = process.communicate(timeout=60)
+        out, said = process.communicate(timeout=HANG_SECONDS)
     done = subprocess.CompletedProcess([], process.returncode, out, said)
     check_receipt(door, done, size)
     assert len(list((door.data / "receipts").glob("*.json"))) == 1

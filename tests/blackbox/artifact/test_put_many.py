@@ -8,7 +8,7 @@ import pytest
 from conftest import tallyman
 from fake_tus import FakeTus, Instead, Stall, Tweak
 from test_put import Sender, receipts
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -26,7 +26,7 @@ def interrupt_third_of_six(sender, fake, number=signal.SIGKILL):
             wait_for(lambda: any(len(upload.data) == 2 for upload in list(fake.uploads.values())))
         finally:
             process.send_signal(number)
-        return files, process.communicate(timeout=30)[1]
+        return files, process.communicate(timeout=HANG_SECONDS)[1]
 
 
 def assert_each_stored_once(sender, fake, files):
@@ -108,7 +108,7 @@ def test_verified_fails_for_files_that_change_while_it_waits(sender, server, wor
             assert b"; waiting" in process.stderr.readline()
             rewrite_keeping_the_time(files[0])
             server.cli("sinks", "resume", check=0)
-            lines = [json.loads(line) for line in process.communicate(timeout=60)[0].splitlines()]
+            lines = [json.loads(line) for line in process.communicate(timeout=HANG_SECONDS)[0].splitlines()]
         finally:
             process.kill()
     assert process.returncode == 1 and [line.get("error", {}).get("code") for line in lines] == ["file", None, None]
@@ -129,7 +129,7 @@ def test_verified_fails_for_a_file_that_changes_while_it_waits_for_the_next(send
                 assert b"; waiting" in process.stderr.readline()
                 first.write_bytes(b"xyz")
                 fake.faults = [("GET", verified)] * 2
-                message = process.communicate(timeout=60)[1]
+                message = process.communicate(timeout=HANG_SECONDS)[1]
             finally:
                 process.kill()
         assert process.returncode == 1 and b"/a: the file changed after it was read" in message
@@ -283,13 +283,13 @@ def test_verified_withholds_receipts_until_delivery(sender, server, workdir):
             assert b"its delivery is pending; waiting, because deliveries are paused" in process.stderr.readline()
         finally:
             process.terminate()
-        assert process.communicate(timeout=30)[0] == b"" and process.returncode == 1
+        assert process.communicate(timeout=HANG_SECONDS)[0] == b"" and process.returncode == 1
     assert len(sender.partial()) == 2
     with sender.start("resume") as process:
         try:
             assert b"; waiting" in process.stderr.readline()
             server.cli("sinks", "resume", check=0)
-            printed = process.communicate(timeout=60)[0]
+            printed = process.communicate(timeout=HANG_SECONDS)[0]
         finally:
             process.kill()
     ids = [json.loads(line)["object_id"] for line in printed.splitlines()]

@@ -12,7 +12,7 @@ from conftest import BINARY
 from fake_archive import Fault, lost_answer
 from file_delivery import running
 from test_merged_packages import warc_files
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -118,7 +118,7 @@ def test_a_crash_while_the_plan_is_replaced_loses_nothing(workdir, calls, path):
         (own.data / "requests" / f"{file.id}.retry").touch()
         watched = own.data / path.format(package=package, file=file.id)
         strace = ["strace", "-f", "-P", watched, "-e", f"inject={calls}:signal=KILL"]
-        deliver = ["timeout", "20", BINARY, "deliver", "--data", own.data]
+        deliver = ["timeout", str(HANG_SECONDS), BINARY, "deliver", "--data", own.data]
         crash = subprocess.run([*strace, *deliver], capture_output=True, text=True, check=False)
         assert "killed by SIGKILL" in crash.stderr
         own.verify()
@@ -129,7 +129,7 @@ def test_a_crash_while_the_plan_is_replaced_loses_nothing(workdir, calls, path):
 def test_an_item_taken_offline_is_parked_alone(world):
     project = world.archive_project()
     world.archive.faults.append(Fault(code="AccessDenied", resource="This item has been taken offline"))
-    assert "has taken the item offline" in world.wait_state(world.accept(project), "parked", timeout=20)["error"]
+    assert "has taken the item offline" in world.wait_state(world.accept(project), "parked")["error"]
     world.wait_state(world.accept(project), "verified", timeout=20)
 
 
@@ -160,7 +160,7 @@ def test_rate_limits_hold_every_archive_project(world, request_kind, skip, statu
     world.archive.faults.append(Fault(request_kind, skip=skip, status=status, headers=[("Retry-After", retry_after)]))
     first = world.accept(world.archive_project())
     held = "SELECT 1 FROM holds WHERE scope = 'far_end' AND until_ms / 1000 - ? BETWEEN -2 AND 50"
-    wait_for(lambda: world.rows(held, until), seconds=20)
+    wait_for(lambda: world.rows(held, until))
     second = world.accept(world.archive_project())
     world.wait_state(world.accept(world.directory_project()), "verified")
     assert world.asked(second) == []

@@ -16,7 +16,7 @@ from artifact_world import BODY, TUS, Reply
 from conftest import SCRATCH, Server
 from file_delivery import NAMES, FileDelivery
 from real_minio import S3Relay, credentials_file
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 TWO_PARTS = (64 << 20) + 1
 
@@ -201,18 +201,18 @@ def test_wait_covers_the_check_of_a_verified_file(world):
     world.check_stored(file)
     world.bucket.delete(f"{file.id}/a.bin")
     checking, release = threading.Event(), threading.Event()
-    world.relay.intercept = lambda request: checking.set() or release.wait(60) and request.forward()
+    world.relay.intercept = lambda request: checking.set() or release.wait(HANG_SECONDS) and request.forward()
     try:
         world.cli("park", "retry", file.id)
         assert world.delivery(file)["retry_pending"]
-        assert checking.wait(60)
+        assert checking.wait(HANG_SECONDS)
         assert "requested" in world.server.cli("artifact", file.id, "--wait", "1", check=1).stdout
     finally:
         release.set()
-    world.cli("artifact", file.id, "--wait", "60")
+    world.cli("artifact", file.id, "--wait", str(HANG_SECONDS))
     assert world.bucket.get(f"{file.id}/a.bin") == file.content
     world.cli("park", "retry", file.id)
-    assert "requested" not in world.cli("artifact", file.id, "--wait", "60").stdout
+    assert "requested" not in world.cli("artifact", file.id, "--wait", str(HANG_SECONDS)).stdout
 
 
 def test_throttling_holds_the_project_for_retry_after(world):
@@ -410,7 +410,7 @@ def test_put_sends_an_empty_file_once_while_its_receipt_is_withheld(world):
 
     def put(path, code):
         return world.server.cli("put", str(path), "--project", project.name, "--retry", "1" if code else "60",
-                                "--session", f"{path}.d", check=code, timeout=120)
+                                "--session", f"{path}.d", check=code)
 
     with concurrent.futures.ThreadPoolExecutor(2) as pool:
         for result in pool.map(put, [empty, full], [1, 1]):

@@ -6,6 +6,7 @@ import pytest
 from conftest import free_port
 from export_client import ENV, Export, server_flags
 from real_minio import S3Relay, SeaweedFS
+from waiting import HANG_SECONDS
 
 
 @pytest.mark.integration
@@ -18,7 +19,7 @@ def test_a_file_and_an_export_arrive(make_server, workdir):
         server.cli("project", "create", "photos", "--endpoint", store.url, "--region", store.region, "--bucket",
                    bucket.name, "--credentials-file", keys, "--metadata", "content-type=image/png", check=0)
         receipt = json.loads(server.cli("put", photo, "--project", "photos", check=0).stdout)
-        server.cli("artifact", receipt["object_id"], "--wait", "60", check=0)
+        server.cli("artifact", receipt["object_id"], "--wait", str(HANG_SECONDS), check=0)
         _, headers, content = store.request("GET", f"/{bucket.name}/{receipt['object_id']}/photo.png")
         assert (headers["Content-Type"], content) == ("image/png", b"some bytes")
         export = Export(server, store, relay)

@@ -20,7 +20,7 @@ from tusclient.client import TusClient
 from tusclient.exceptions import TusCommunicationError, TusUploadFailed
 from tusclient.fingerprint.fingerprint import Fingerprint
 from tusclient.storage.filestorage import FileStorage
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -264,7 +264,7 @@ class Curl:
         body.unlink(missing_ok=True)
         result = subprocess.run(
             ["curl", "-sS", "-m", "60", "-D", heads, "-o", body, "-w", "%{http_code} %{size_upload} %{time_total}",
-             "-H", "Tus-Resumable: 1.0.0", *args, url], capture_output=True, text=True, stdin=stdin, timeout=90)
+             "-H", "Tus-Resumable: 1.0.0", *args, url], capture_output=True, text=True, stdin=stdin, timeout=HANG_SECONDS)
         code, sent, seconds = result.stdout.split()
         self.exit, self.error = result.returncode, result.stderr
         self.status, self.sent, self.seconds = int(code), int(sent), float(seconds)
@@ -575,7 +575,7 @@ def test_canner_resumes_in_another_process(files, workdir):
         interrupted(files, 2_000_000, 1_000_000, hook)
     session = json.loads(kept.read_text())
     program = pathlib.Path(__file__).parents[1] / "support" / "canner_client.py"
-    result = subprocess.run([sys.executable, program, "resume", kept, path], capture_output=True, text=True, timeout=90)
+    result = subprocess.run([sys.executable, program, "resume", kept, path], capture_output=True, text=True, timeout=HANG_SECONDS)
     assert result.returncode == 0, result.stderr
     done = json.loads(result.stdout)
     assert done["log"][0][:2] == ["HEAD", 200] and done["log"][-1][:2] == ["PATCH", 204]

@@ -4,6 +4,7 @@ import json
 
 import pytest
 from artifact_world import BODY, ENV, TUS, Artifacts
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 
@@ -21,7 +22,7 @@ def test_the_manifest_keeps_the_path_and_metadata(make_server, workdir):
         headers["Upload-Metadata"] += ",raw /w==" + "".join(
             f",{key} {base64.b64encode(value.encode()).decode()}" for key, value in meta.items())
         assert files.ask(file, "POST", file.content, headers).status == 201
-        server.cli("artifact", file.id, "--wait", "60", check=0)
+        server.cli("artifact", file.id, "--wait", str(HANG_SECONDS), check=0)
         [manifest] = (files.place / file.id).glob("*.manifest.jsonl")
         line = json.loads(manifest.read_text().splitlines()[1])
         if path == "null":

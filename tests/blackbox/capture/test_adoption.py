@@ -9,7 +9,7 @@ from mutation_client import TABLE, Client, edit_database
 from person_client import event
 from real_clickhouse import RealClickHouse
 from shard_site import Site
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.costly
 REVIEW = "deletion_needs_review"
@@ -60,7 +60,7 @@ def test_a_staging_copy_removes_nothing_from_production(start, clickhouse, workd
     staging = blog.server = start("staging", "eu")
     staging.cli("sinks", "resume", check=0)
     staging.cli("engine", "accept-loss", "--yes", check=0)
-    staging.cli("project", "delete", "shop", "--reviewed", "--yes", "--wait", "90", check=0)
+    staging.cli("project", "delete", "shop", "--reviewed", "--yes", "--wait", str(HANG_SECONDS), check=0)
     blog.cli("erase", "ann", "--yes")
     blog.delete(deleted["uuid"])
     staging.settle()
@@ -151,7 +151,7 @@ def test_the_adoption_survives_a_misspelt_database_an_upgrade_and_a_new_url(star
 def test_a_deletion_without_an_id_bound_waits_for_a_decision(start, clickhouse, decision, left):
     site = Site(server := start())
     site.deliver([event("ann")])
-    server.cli("project", "delete", site.name, "--abandon-events", "--yes", "--wait", "90", check=0)
+    server.cli("project", "delete", site.name, "--abandon-events", "--yes", "--wait", str(HANG_SECONDS), check=0)
     server.stop()
     edit_database(server, "UPDATE project_deletions SET purged_below = 0")
     move(server, "misspelt")

@@ -24,7 +24,7 @@ def send(client, sample):
 
 @pytest.fixture(scope="module", params=engines(slow))
 def client(request):
-    with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", "--slow-query-ms", "0",
+    with serving(request.param, "--query-table", "on", "--slow-query-ms", "0",
                  env=EAGER) as server:
         client, other = Client(server), Client(server)
         client.empty, client.recent, client.cookieless = Client(server), Client(server), Client(server)

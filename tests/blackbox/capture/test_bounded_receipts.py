@@ -118,7 +118,7 @@ def test_detection_survives_kills_a_restore_and_a_damaged_filter(make_server, cl
                   "UPDATE ON receipts_pruned WHEN new.receipts = 5000"):
         edit_database(server, f"CREATE TRIGGER stop BEFORE {point} BEGIN SELECT raise(ABORT, '{point}'); END")
         server.start()
-        wait_for(lambda point=point: point in server.log, seconds=30)
+        wait_for(lambda point=point: point in server.log)
         assert send()["duplicates"] == 6000
         server.kill()
         edit_database(server, "DROP TRIGGER stop")

@@ -16,7 +16,7 @@ from capture_kit import JSON, Door, assert_sound, b64, basic, drain, packed, quo
 from capture_world import derived
 from conftest import verify
 from fake_clickhouse import Error, FakeClickHouse
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED
 
 ORIGIN = {"Origin": "https://shop.example"}
@@ -627,7 +627,7 @@ def test_a_crowd_of_all_dialects(make_server):
 
         def client(seed):
             rng = random.Random(seed)
-            conn = door.server.connection(timeout=60)
+            conn = door.server.connection()
 
             def ask(path, value, headers=None):
                 body = value if isinstance(value, bytes) else json.dumps(value).encode()
@@ -675,7 +675,7 @@ def test_a_crowd_of_all_dialects(make_server):
             thread.start()
         wait_for(lambda: verify(door.server.data)["queue"]["ok"] or not any(t.is_alive() for t in threads), "a look at the queue")
         for thread in threads:
-            thread.join(120)
+            thread.join(HANG_SECONDS)
         assert not failures, failures[0]
         total = 0
         for p in projects:

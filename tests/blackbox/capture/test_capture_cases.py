@@ -21,7 +21,7 @@ from capture_kit import (JSON, Door, Project, assert_sound, b64, basic, drain, e
 from capture_world import Far, children, wait_gone
 from conftest import tallyman, verify
 from fake_clickhouse import DROP_AFTER_COMMIT, Answer, Error, FakeClickHouse, Hang, first, script
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED
 
 pytestmark = pytest.mark.integration
@@ -551,7 +551,7 @@ def test_c28_cut_files_start(make_server, workdir):
             server.start(wait=False)
             time.sleep(delay)
             server.process.send_signal(signal.SIGTERM)
-            assert server.process.wait(30) in (0, -signal.SIGTERM)
+            assert server.process.wait(HANG_SECONDS) in (0, -signal.SIGTERM)
             server.process = None
 
 

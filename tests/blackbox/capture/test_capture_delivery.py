@@ -15,7 +15,7 @@ from capture_world import TABLE, Capture, Far, is_alive, wait_gone
 from conftest import free_port
 from engine_world import ENGINE, LIBCHDB, Engine
 from tracer import Attached
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 LIBRARY = os.environ.get("TALLYMAN_ENGINE_LIBRARY") or LIBCHDB
 NO_MERGES = f"ALTER TABLE {TABLE} MODIFY SETTING max_bytes_to_merge_at_max_space_in_pool = 1, max_bytes_to_merge_at_min_space_in_pool = 1"
@@ -54,7 +54,7 @@ class Proxy:
         self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
         for thread in self.threads:
-            thread.join(20)
+            thread.join(HANG_SECONDS)
             assert not thread.is_alive()
 
     def accept(self):
@@ -82,7 +82,7 @@ class Proxy:
             return False
         headers = http.client.parse_headers(file)
         body = file.read(int(headers.get("Content-Length", "0")))
-        up = http.client.HTTPConnection("127.0.0.1", self.upstream, timeout=60)
+        up = http.client.HTTPConnection("127.0.0.1", self.upstream, timeout=HANG_SECONDS)
         try:
             up.request(first[0], first[1], body, {name: value for name, value in headers.items()
                                                   if name.lower().startswith(("x-", "content-type", "authorization"))})
@@ -180,7 +180,7 @@ def test_killed_between_insert_and_record(make_world):
         # From now on the first write into the WAL is that of the delivery's record.
         with Attached(world.server, str(world.server.data.parent / "trace"), "pwrite64:signal=SIGKILL:when=1", paths=[wal]):
             os.kill(engine, signal.SIGCONT)
-            assert world.server.process.wait(30) == -9
+            assert world.server.process.wait(HANG_SECONDS) == -9
     finally:
         try:
             os.kill(engine, signal.SIGCONT)

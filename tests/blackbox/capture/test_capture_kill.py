@@ -24,6 +24,7 @@ import pytest
 from capture_world import Capture, is_alive, wait_gone
 from conftest import ROOT
 from live_files import live_copy
+from waiting import HANG_SECONDS
 from world import SANITIZED
 
 ROUNDS = int(os.environ.get("ROUNDS") or (6 if os.environ.get("QUICK") else 12 if SANITIZED else 50))
@@ -60,7 +61,7 @@ class Load:
     def end(self):
         self.stop.set()
         for thread in self.threads:
-            thread.join(60)
+            thread.join(HANG_SECONDS)
             assert not thread.is_alive(), "a client hangs"
         if self.failures:
             raise self.failures[0]
@@ -214,7 +215,7 @@ def test_kill_of_server_and_engine_loses_and_doubles_nothing(number, make_server
         for done in range(rounds):
             one_round(world, rng, f"r{done}", VICTIMS[done], report)
         world.wait_connected()
-        world.wait_delivered(120)
+        world.wait_delivered()
         seen = world.check_rows()
         world.repeat(world.ledger.acked())
         physical = world.far.physical()

@@ -13,7 +13,7 @@ from conftest import BINARY, free_port, tallyman, verify
 from mutation_client import TABLE, Client
 from person_client import Persons, event, identify
 from real_clickhouse import RealClickHouse
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -169,7 +169,7 @@ def test_a_copy_waits_for_the_engine(source, clickhouse):
         message = process.stderr.readline()
         hidden.rename(socket)
         assert "waiting for the embedded engine" in message
-        assert "Sent 1 of 1 rows" in process.communicate(timeout=120)[0] and process.returncode == 0
+        assert "Sent 1 of 1 rows" in process.communicate(timeout=HANG_SECONDS)[0] and process.returncode == 0
 
 
 def test_wait_returns_after_the_insert_in_progress(make_server, clickhouse):
@@ -178,7 +178,7 @@ def test_wait_returns_after_the_insert_in_progress(make_server, clickhouse):
     def route(sql):
         if sql.startswith("INSERT"):
             arrived.release()
-            released.acquire(timeout=60)
+            released.acquire(timeout=HANG_SECONDS)
         return clickhouse
 
     with Relay(clickhouse) as relay, concurrent.futures.ThreadPoolExecutor() as pool:
@@ -186,7 +186,7 @@ def test_wait_returns_after_the_insert_in_progress(make_server, clickhouse):
         client, name = Client(make_server("--clickhouse-url", relay.url)), str(uuid.uuid4())
         for write, rows in (lambda: client.capture(uuid=name), 1), (lambda: client.delete(name), 0):
             write()
-            assert arrived.acquire(timeout=60)
+            assert arrived.acquire(timeout=HANG_SECONDS)
             waiting = pool.submit(client.call, "wait-for-sinks", "/api/v1/sinks/wait", 200, {})
             returned_early = concurrent.futures.wait([waiting], 0.2).done
             released.release()
@@ -266,7 +266,7 @@ def test_switch_then_restore_both_stores(make_server, workdir):
 
 def refusal(server, *flags):
     server.stop()
-    return server.cli("serve", "--listen", "", *flags, check=2, timeout=30).stderr
+    return server.cli("serve", "--listen", "", *flags, check=2).stderr
 
 
 @pytest.mark.costly

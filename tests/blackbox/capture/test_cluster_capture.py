@@ -16,7 +16,7 @@ from capture_cluster import has_receipt, pageview, send, tables_of, uuid_of
 from cluster_kit import SOON, LateStatement, Proxy, locked
 from conftest import tallyman, verify
 from mutation_client import Client, edit_database
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
@@ -119,17 +119,17 @@ def test_lookups_wait_for_a_transaction_that_is_not_confirmed(instance, proxy):
     a, held, released = instance.first(via=proxy.via), threading.Event(), threading.Event()
     client, event = instance.client(), watched_event(proxy)
     event["properties"]["$set"] = {"plan": "pro"}
-    proxy.at("statement", lambda *_: (held.set(), released.wait(90)), True)
+    proxy.at("statement", lambda *_: (held.set(), released.wait(HANG_SECONDS)), True)
     with contextlib.ExitStack() as stack:
         stack.callback(released.set)
 
         def start(*request):
-            connection = stack.enter_context(contextlib.closing(a.connection(timeout=90)))
+            connection = stack.enter_context(contextlib.closing(a.connection()))
             connection.request(*request)
             return connection
 
         started = [start("POST", "/batch/", json.dumps({"api_key": client.token, "batch": [event]}))]
-        assert held.wait(90)
+        assert held.wait(HANG_SECONDS)
         for path in f"events/{event['uuid']}", f"persons?distinct_id={event['distinct_id']}":
             started.append(start("GET", f"/api/v1/projects/{client.name}/{path}"))
         assert a.status["cluster"]["state"] == "active"
@@ -142,9 +142,9 @@ def test_a_suspended_node_commits_nothing_after_a_takeover(instance, proxy):
     client, fenced = instance.client(), watched_event(proxy)
     instance.capture(client)
     proxy.at("statement", lambda *message: (a.process.send_signal(signal.SIGSTOP), late.hold(*message), held.set()))
-    with contextlib.closing(a.connection(timeout=90)) as connection:
+    with contextlib.closing(a.connection()) as connection:
         connection.request("POST", "/batch/", json.dumps({"api_key": client.token, "batch": [fenced]}))
-        assert held.wait(90)
+        assert held.wait(HANG_SECONDS)
         wait_for(instance.node("b", takeover=SOON).ready, "the takeover")
         late.deliver()
         a.process.send_signal(signal.SIGCONT)
@@ -213,14 +213,14 @@ def test_nothing_unconfirmed_leaves_the_node(instance, postgres, proxy, receiver
     with concurrent.futures.ThreadPoolExecutor() as pool:
         try:
             pending = pool.submit(wait_for, attempt, "the commit")
-            assert stopped.wait(90)
+            assert stopped.wait(HANG_SECONDS)
             wait_for(cancel_the_wait, "the commit to wait")  # it now succeeds on the primary alone
             wait_for(lambda: not a.ready() and a.status["cluster"]["error"], "the node to give up an attempt")
             assert a.get("/healthz").status == 200 and a.metric("tallyman_queue_events") == 0
             assert send(a, client, event) is None and a.get(f"/api/v1/projects/{client.name}/status").status == 503
             assert not pending.done() and not has_receipt(a, event) and not has_receipt(b, event)
             if ending == "SIGTERM":
-                assert a.stop(90) == 0 and pending.result() == [None] and not has_receipt(a, event)
+                assert a.stop() == 0 and pending.result() == [None] and not has_receipt(a, event)
             assert len(client.rows("uuid")) == 1 and event["uuid"] not in json.dumps(receiver.items)
         finally:
             postgres.start_replicas()
@@ -240,7 +240,7 @@ def test_a_local_write_that_fails_after_the_commit_hands_over(instance, proxy):
     proxy.at("confirmation response",
              lambda *_: resource.prlimit(a.process.pid, resource.RLIMIT_FSIZE, (16000, 16000)), forward=True)
     assert send(a, client, event) is None and not proxy.plan
-    assert a.process.wait(90) == 1 and "cannot write its queue" in a.log
+    assert a.process.wait(HANG_SECONDS) == 1 and "cannot write its queue" in a.log
     a.stop()
     assert instance.active() is b and has_receipt(b, event) and not has_receipt(a, event)
     instance.events.append(event)
@@ -282,7 +282,7 @@ def test_a_takeover_during_a_receipt_merge(instance, proxy, make_server):
         proxy.at("statement", forward=True)
     proxy.at("commit response", lambda *_: (instance.nodes[0].process.kill(), killed.set()))
     a = instance.node("a", via=proxy.via, wait=False)
-    assert killed.wait(90)
+    assert killed.wait(HANG_SECONDS)
     a.kill()
     assert 0 < len(tables_of(a.data)["receipts"]) < count
     instance.vacate()

@@ -14,7 +14,7 @@ import pytest
 from capture_cluster import pageview, position_of, send
 from conftest import BINARY
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 postgres, instance = cluster_kit.postgres, capture_cluster.instance
@@ -116,7 +116,7 @@ def test_the_active_nodes_disk_fills(instance, small_disk):  # noqa: F811
         instance.events += refused
     else:
         pytest.fail("a full disk accepted every batch")
-    assert a.process.wait(90) == 1  # at the reserve, or at a write that failed first
+    assert a.process.wait(HANG_SECONDS) == 1  # at the reserve, or at a write that failed first
     a.process = None
     assert instance.active() is b
     instance.capture(client, *refused)

@@ -24,7 +24,7 @@ from stored_text import holders
 from test_backup_offsite import Remote
 from test_user_erasure import Erasures, places
 from test_webhooks import Hook, receiving
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 TABLES = ("events_v2", "persons_v1", "person_ids_v1")
@@ -61,7 +61,7 @@ class Holder(Relay):
         sql = parameters.get("query") or body.decode()
         if self.pattern and re.search(self.pattern, sql):
             self.held.append(body)
-            self.released.wait(600)
+            self.released.wait(HANG_SECONDS)
         return body
 
 
@@ -117,7 +117,7 @@ def test_unfinished_work_continues_after_a_takeover(instance, make_server, workd
         refused = threading.Event()
         bucket.intercept = lambda request: (refused.set() if request.command == "PUT" and "manifest" in request.path
                                             else request.forward())
-        assert refused.wait(90)
+        assert refused.wait(HANG_SECONDS)
         a.cli("sinks", "pause", check=0)
         erasure = shop.call("erase-user", "user-erasures", 202, {"user": "ann"})
         assert delete_project(doomed).status == 202
@@ -373,5 +373,5 @@ def test_the_suites_of_a_single_server_pass_with_a_standby(suite):
     env = {name: value for name, value in os.environ.items() if name != "PYTEST_CURRENT_TEST"}
     result = subprocess.run([sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--tb=short",
                              "-k", f"not ({SUITES[suite]})", ROOT / "tests/blackbox" / suite],
-                            env=env | {"IN_CLUSTER": "1"}, capture_output=True, text=True, timeout=3000)
+                            env=env | {"IN_CLUSTER": "1"}, capture_output=True, text=True)
     assert result.returncode == 0 and re.search("both nodes [1-9]", result.stdout), result.stdout[-8000:]

@@ -14,7 +14,7 @@ from conftest import tallyman, verify
 from erasure_kit import decompress
 from mutation_client import Client
 from upgrade.upgrade_support import unpack
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
@@ -89,7 +89,7 @@ def test_an_interrupted_upload_leaves_the_old_snapshot(instance, postgres, proxy
     proxy.at("commit response", lambda *_: process.kill())
     with concurrent.futures.ThreadPoolExecutor() as pool:
         request = pool.submit(instance.snapshot)
-        process.wait(90)
+        process.wait(HANG_SECONDS)
         a.kill()
         assert (a.data / "snapshot.out").exists()
         assert postgres.sql(f"SELECT count(DISTINCT entries) FROM tm_snapshot_chunk {of_queue(instance)}") == "2"

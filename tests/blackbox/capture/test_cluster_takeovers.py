@@ -18,7 +18,7 @@ from conftest import BINARY, verify
 from patroni_kit import Patroni
 from person_client import event, identify
 from real_clickhouse import TABLE
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 TRAFFIC = pathlib.Path(BINARY).parent / "bench/traffic"
@@ -55,7 +55,7 @@ class Cluster:
                 node.data.mkdir(0o700)
                 (node.data / "head.key").touch(0o600)
                 (node.data / "head.key").write_bytes(self.key)
-            node.start(timeout=90)
+            node.start()
             with self.lock:
                 self.nodes.append(node)
 
@@ -83,7 +83,7 @@ class Cluster:
         headers = {"Content-Type": "application/json", **({"Authorization": f"Bearer {key}"} if key else {})}
         with contextlib.suppress(OSError, http.client.HTTPException):
             response = node.request(method, target, None if body is None else json.dumps(body), headers,
-                                    unix=target.startswith("/api") and not key, timeout=90)
+                                    unix=target.startswith("/api") and not key)
             return response if response.status != 503 else None
 
     def request(self, method, target, body=None, key=None, status=200):
@@ -91,7 +91,7 @@ class Cluster:
             responses = (self.try_request(node, method, target, body, key) for node in self.running())
             return next(filter(None, responses), None)
 
-        response = wait_for(attempt, f"a response to {method} {target}", 180)
+        response = wait_for(attempt, f"a response to {method} {target}")
         assert response.status == status, (method, target, response.body)
         return response.json if response.body.startswith(b"{") else None
 
@@ -100,7 +100,7 @@ class Cluster:
 
     def active(self):
         return wait_for(lambda: [node for node in self.running() if self.try_request(node, "GET", "/readyz")],
-                        "an active node", 180)[0]
+                        "an active node")[0]
 
 
 class Shop:
@@ -199,7 +199,7 @@ class Shop:
 
     def check_users(self, n):
         erasure = f"{API}/user-erasures/{self.users[n]['erasure_id']}"
-        wait_for(lambda: self.cluster.request("GET", erasure)["state"] == "done", "the erasure", 180)
+        wait_for(lambda: self.cluster.request("GET", erasure)["state"] == "done", "the erasure")
         for user in f"erased-{n}", f"erased-{n}-phone":
             self.person(user, 404)
         assert self.person(f"kept-{n}")["person_id"] == self.person(f"kept-{n}-phone")["person_id"]
@@ -217,7 +217,7 @@ class Shop:
         self.use(self.revoked, 401)
         for n in range(len(self.users)):
             self.check_users(n)
-        wait_for(delivered, "delivery", 180)
+        wait_for(delivered, "delivery")
         events = list(itertools.chain(*self.batches))
         kept = [sent["uuid"] for sent in events if not sent.get("distinct_id", "").startswith("erased-")]
         assert column(f"SELECT uuid FROM {TABLE} FINAL WHERE NOT is_deleted") == sorted(kept)
@@ -248,14 +248,14 @@ def suspend_the_node(shop):
         shop.revoke(keys)
         requests = [("POST", "/batch", json.dumps({"api_key": keys[0]["token"], "batch": [event("revoked")]}), {}),
                     ("GET", f"{API}/status", None, {"Authorization": f"Bearer {keys[1]['token']}"})]
-        connections = [node.connection(timeout=90) for _ in requests]
+        connections = [node.connection() for _ in requests]
         for connection, request in zip(connections, requests):
             connection.request(*request)
         node.process.send_signal(signal.SIGCONT)
         for connection in connections:
             with contextlib.closing(connection), contextlib.suppress(ConnectionError):
                 assert connection.getresponse().status == 503
-        assert node.process.wait(90) == 1 and "has taken over" in node.log.splitlines()[-1]
+        assert node.process.wait(HANG_SECONDS) == 1 and "has taken over" in node.log.splitlines()[-1]
         shop.cluster.start(node)
 
     keys, node = shop.new_keys(), shop.cluster.active()

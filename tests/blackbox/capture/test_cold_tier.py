@@ -237,7 +237,7 @@ def test_an_outage_leaves_delivery_and_recent_queries_working(site, relay, workd
     assert wait_for(site.problem)
     assert b"needs the cold tier's bucket" in site.request("POST", "query", {"sql": SUMMARY}).body
     relay.reset()
-    wait_for(lambda: site.request("POST", "query", {"sql": SUMMARY}).status == 200 and not site.problem(), seconds=120)
+    wait_for(lambda: site.request("POST", "query", {"sql": SUMMARY}).status == 200 and not site.problem())
     site.settle()
     site.wait_cold()
     assert site.count("events") == site.count("raw_events") == 2005
@@ -302,7 +302,7 @@ def test_delivery_survives_a_restart_in_an_outage_after_parts_were_rewritten_in_
     spare = cached(20240101)
     site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING old_parts_lifetime = 1")
     site.sql(f"ALTER TABLE {TABLE} DROP PARTITION 20240101")
-    wait_for(lambda: not spare.exists(), seconds=120)
+    wait_for(lambda: not spare.exists())
 
 
 def test_a_failing_new_tier_is_a_problem_and_starts_once_it_works(make_server, bucket, relay, workdir):

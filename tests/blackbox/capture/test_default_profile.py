@@ -47,8 +47,8 @@ def test_the_hostile_profile_changes_the_fixed_settings():
 
 
 def test_results_are_the_embedded_engines_and_need_no_newer_setting():
-    flags, events, calls = ("--query-time-ms", "60s"), visits(random.Random(1), 0, 60), segment_visits()
-    with (serving("embedded", *flags, env=EAGER) as embedded, serving("external", *flags, env=EAGER) as external,
+    events, calls = visits(random.Random(1), 0, 60), segment_visits()
+    with (serving("embedded", env=EAGER) as embedded, serving("external", env=EAGER) as external,
           Relay(external.clickhouse) as relay):
         old = relay.rewrite = OldVersion(external.clickhouse)
         external.stop()

@@ -72,7 +72,7 @@ def send(client, posthog_events, segment_events):
 
 @pytest.mark.parametrize("engine", engines(pytest.mark.integration))
 def test_sessions_and_groups(engine):
-    with serving(engine, "--query-table", "on", "--query-time-ms", "60s") as server:
+    with serving(engine, "--query-table", "on") as server:
         client, other = Client(server), Client(server)
         server.allow_queries()
         send(other, [browse("01T00:00:00", "$pageview", "eve", "s1", "/secret"),

@@ -87,7 +87,7 @@ def delete(client, releases_reserve=False):
     assert client.request("DELETE", path).status == 202
     if releases_reserve:
         wait_for(lambda: "released the space held" in client.server.log)
-    wait_for(lambda: client.request("DELETE", path).status == 204, seconds=240)
+    wait_for(lambda: client.request("DELETE", path).status == 204)
 
 
 def kill_engine(server):

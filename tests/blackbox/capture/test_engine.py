@@ -14,7 +14,7 @@ import pytest
 from capture_world import children, program, wait_gone
 from engine_world import ENGINE, LIBCHDB, TABLE, Engine, row
 from tracer import Attached
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 
@@ -321,7 +321,7 @@ def test_tcp_wants_the_password(engine):
 # ---- start, end, durability ----
 
 def run_to_end(*args):
-    return subprocess.run([ENGINE, *args], capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL)
+    return subprocess.run([ENGINE, *args], capture_output=True, text=True, timeout=HANG_SECONDS, stdin=subprocess.DEVNULL)
 
 
 def test_wrong_options(tmp_path):
@@ -558,7 +558,7 @@ def test_a_start_that_cannot_sync_the_tables_names_takes_no_insert(fresh):
         "SELECT data_paths[1] FROM system.tables WHERE name = 'events_v2' FORMAT TSVRaw").strip())
     fresh.stop()
     ended = subprocess.run(["strace", "-f", "-o", "/dev/null", "-P", table, "-e", "trace=fsync", "-e", "inject=fsync:error=EIO",
-                            *fresh.command()], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=180)
+                            *fresh.command()], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=HANG_SECONDS)
     assert ended.returncode == 4 and "sync the directories of the engine's data" in ended.stderr, ended.stderr
 
 
@@ -569,7 +569,7 @@ def test_it_ends_with_its_parents_pipe(fresh):
     os.close(reading)
     assert fresh.value("SELECT 1") == "1\n"
     os.close(writing)
-    assert fresh.process.wait(15) == 0
+    assert fresh.process.wait(HANG_SECONDS) == 0
     assert "the parent process exited" in fresh.log
 
 
@@ -586,7 +586,7 @@ def test_it_ends_when_its_parent_is_killed(fresh, tmp_path):
         wait_for(fresh.responds)
     finally:
         parent.kill()
-        parent.wait(10)
+        parent.wait(HANG_SECONDS)
     wait_gone(pid)
 
 
@@ -596,7 +596,7 @@ def test_it_ends_though_a_query_runs(fresh):
     asking.start()
     time.sleep(0.5)
     fresh.process.send_signal(signal.SIGTERM)
-    assert fresh.process.wait(20) == 0
+    assert fresh.process.wait(HANG_SECONDS) == 0
     fresh.process = None
 
 
@@ -611,7 +611,7 @@ def test_a_query_that_does_not_end(fresh, many):
         threading.Thread(target=lambda: ask_quietly(fresh, endless, project="bad", headers=limit), daemon=True).start()
     time.sleep(0.5)
     assert fresh.ask("SELECT 1", project="good", headers=limit).status == 200  # one place is not for `bad`
-    assert fresh.process.wait(60) == 6
+    assert fresh.process.wait(HANG_SECONDS) == 6
     assert "far past its time limit" in fresh.log
     fresh.start()
     assert fresh.ask("SELECT 1", project="good").status == 200

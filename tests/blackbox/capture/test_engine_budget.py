@@ -46,7 +46,7 @@ def test_spilling_stops_at_its_share_of_the_disk(small_disk):  # noqa: F811
 
 def test_errors_name_the_setting_and_inserts_go_on(make_server):
     site = Client(make_server("--engine-memory-bytes", "1GiB", "--query-memory-bytes", "100MiB",
-                              "--engine-threads", "3", "--query-time-ms", "50s"))
+                              "--engine-threads", "3"))
     site.capture()
     response = site.request("POST", "query", {"sql": "SELECT length(groupArray(number)) FROM numbers(1e9)"})
     assert response.status == 422

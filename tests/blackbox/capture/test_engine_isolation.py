@@ -17,6 +17,7 @@ import threading
 
 import pytest
 from engine_world import LIBCHDB, TABLE, Engine, row
+from waiting import HANG_SECONDS
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 
@@ -495,7 +496,7 @@ def test_the_engines_rights_hold_without_the_gate(world, outside):
     try:
         ended = subprocess.run([sys.executable, str(pathlib.Path(__file__).parents[1] / "support" / "engine_wall.py"), LIBCHDB],
                                cwd=directory / "empty", input=json.dumps(statements), capture_output=True, text=True,
-                               timeout=300)
+                               timeout=HANG_SECONDS)
         assert ended.returncode == 0, ended.stderr[-2000:]
         answers = json.loads(ended.stdout[ended.stdout.rindex("\n") + 1:])
     finally:

@@ -11,6 +11,7 @@ import pytest
 
 from capture_kit import serving
 from conftest import BINARY
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 COUNTRY = "$geoip_country_code"
@@ -215,5 +216,5 @@ def test_values_from_the_client_win_in_any_layout(shared):
     (["--country-database", __file__], "uncompressed .mmdb")])
 def test_an_unusable_source_of_countries_stops_the_start(tmp_path, flags, message):
     result = subprocess.run([BINARY, "serve", "--data", "data", "--listen", "127.0.0.1:0", *flags], cwd=tmp_path,
-                            capture_output=True, text=True, timeout=60)
+                            capture_output=True, text=True, timeout=HANG_SECONDS)
     assert result.returncode != 0 and message in result.stderr

@@ -5,10 +5,12 @@ import subprocess
 import pytest
 from both_engines import engines, serving
 from mutation_client import Client
+from waiting import HANG_SECONDS
 
 
 def test_the_zone_and_locale_of_the_tests_exist():
-    assert subprocess.check_output(["date", "-d@1782864000", "+%z %B"], text=True, timeout=30) == "+1245 Juli\n"
+    assert subprocess.check_output(["date", "-d@1782864000", "+%z %B"], text=True,
+                                   timeout=HANG_SECONDS) == "+1245 Juli\n"
 
 
 @pytest.mark.parametrize("engine", engines(pytest.mark.integration))

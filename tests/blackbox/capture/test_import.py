@@ -15,7 +15,7 @@ from export_client import ENV, Export, server_flags
 from mutation_client import Client
 from person_client import Persons, event, identify
 from real_minio import S3Relay
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 SAMPLES = [ROOT / "tests/fuzz/corpus/import" / name for name in ("posthog", "segment", "tallyman")]
 
@@ -165,7 +165,7 @@ def test_it_leaves_space_for_live_events_and_survives_kills(workdir):
             assert server.metric("tallyman_capture_queue_full_total") == 0
             server.kill()
             server.start().cli("sinks", "resume", check=0)
-            assert process.wait(120) == 0
+            assert process.wait(HANG_SECONDS) == 0
         assert sorted(int(row["event"]) for row in project.rows() if row["event"] != "live") == list(range(2500))
 
 

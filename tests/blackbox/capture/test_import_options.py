@@ -23,7 +23,7 @@ HEADER = "event,distinct_id,timestamp,order_id,state\n"
 
 @pytest.fixture(scope="module", params=[*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
 def server(request, tmp_path_factory):
-    with serving(request.param, "--query-time-ms", "60s", *server_flags(tmp_path_factory.mktemp("key"))) as running:
+    with serving(request.param, *server_flags(tmp_path_factory.mktemp("key"))) as running:
         yield running
 
 

@@ -19,7 +19,7 @@ NOON = 1706702400
 
 @pytest.fixture(scope="module", params=[*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
 def server(request):
-    with serving(request.param, "--query-time-ms", "60s", "--capture-batch-events-max", "16") as running:
+    with serving(request.param, "--capture-batch-events-max", "16") as running:
         yield running
 
 

@@ -155,7 +155,7 @@ def test_a_crash_after_each_statement(make_server, clickhouse):
             with contextlib.suppress(OSError):
                 return site.state() == {"state": "ready"} and site.server.process.pid not in killed
 
-        wait_for(finished, seconds=120)
+        wait_for(finished)
         relay.rewrite = lambda parameters, body: body
         assert any(key.startswith(b"EXCHANGE") for key in sent) and len(killed) >= 8
         site.finish(expected)

@@ -13,12 +13,10 @@ from real_clickhouse import RealClickHouse
 from real_shards import RealShards
 from released_tables import add_released_tables
 from test_migration import NEXT, OldSite
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly]
 DETACH, ATTACH = (f"ALTER TABLE {TABLE} {verb} PARTITION 202501" for verb in ("DETACH", "ATTACH"))
-# The server compares a kept table again only after 50 times the duration of the last comparison.
-NEXT_COMPARISON_SECONDS = 600
 
 
 @pytest.fixture(params=["embedded", "external"])
@@ -34,7 +32,7 @@ def notes(site):
 def insert_missing(site, table):
     manual = (ROOT / "docs/operations/table-migration.md").read_text()
     site.sql(re.search(r"INSERT INTO [^`]*", manual)[0].replace("events_v2_next", table))
-    wait_for(lambda: table not in site.tables(), seconds=NEXT_COMPARISON_SECONDS)
+    wait_for(lambda: table not in site.tables())
 
 
 def check_deletions_reach(site, tables):
@@ -66,7 +64,7 @@ def test_a_migration_waits_for_a_detached_month(site):
     assert "has detached parts" in notes(site)["events_v2"] and "lacks" in notes(site)["events_by_time"]
     site.check(0, is_sorted=False)
     site.sql(ATTACH)
-    wait_for(lambda: site.tables() == ["events_v2"], seconds=NEXT_COMPARISON_SECONDS)
+    wait_for(lambda: site.tables() == ["events_v2"])
     site.finish(expected)
 
 
@@ -80,7 +78,7 @@ def test_a_month_is_detached_during_the_migration(make_server):
     site.wait("off")
     assert "lacks" in notes(site)["events_v2_next"]
     site.sql(ATTACH)
-    wait_for(lambda: site.tables() == ["events_v2"], seconds=NEXT_COMPARISON_SECONDS)
+    wait_for(lambda: site.tables() == ["events_v2"])
     site.restart()
     site.finish(expected)
 
@@ -173,8 +171,7 @@ def test_only_the_shard_with_a_detached_month_waits(make_server, workdir):
         site.server.start().settle()
         assert set(notes(site)) == {"events_v2 on shard 2", "events_by_time on shard 2"}
         shards[1].sql(ATTACH)
-        wait_for(lambda: shards.each("SHOW TABLES FROM tallyman LIKE 'events%'") == ["events_v2"] * 2,
-                 seconds=NEXT_COMPARISON_SECONDS)
+        wait_for(lambda: shards.each("SHOW TABLES FROM tallyman LIKE 'events%'") == ["events_v2"] * 2)
         assert summary(shards[1].sql) == expected
 
 
@@ -182,7 +179,7 @@ def test_only_the_shard_with_a_detached_month_waits(make_server, workdir):
 def no_exchange(workdir):
     library = workdir / "no_exchange.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, ROOT / "tests/blackbox/support/no_exchange.c"],
-                   check=True, timeout=120)
+                   check=True, timeout=HANG_SECONDS)
     return {"LD_PRELOAD": f"{library} {os.environ.get('LD_PRELOAD', '')}"}
 
 

@@ -39,7 +39,7 @@ def replicas(workdir):
 def site(replicas, make_server):
     """Four users, each with one view that was received on a day of its own."""
     server = make_server("--clickhouse-url", replicas.url, "--clickhouse-readers", "file", "--query-table", "on",
-                         "--query-time-ms", "60s", env=EAGER)
+                         env=EAGER)
     site = Site(server, replicas)
     server.cli("sinks", "pause", check=0)
     site.send(*views("ann", "bob", "cat", "dan"))

@@ -17,6 +17,7 @@ from clickhouse_relay import Relay
 from conftest import verify
 from fake_clickhouse import DROP_AFTER_COMMIT
 from mutation_client import MONTH_START_MS, Client, edit_database
+from waiting import HANG_SECONDS
 
 
 @dataclasses.dataclass
@@ -44,7 +45,7 @@ class Model:
         if self.kill_next.is_set() and insert.rows[0]["revision"]:
             self.kill_next.clear()
             self.inserting.set()
-            self.killed.wait(60)
+            self.killed.wait(HANG_SECONDS)
             return DROP_AFTER_COMMIT
         if self.lose_next.is_set():
             self.lose_next.clear()
@@ -107,7 +108,7 @@ class Model:
         self.inserting.clear()
         self.kill_next.set()
         self.client.server.start()
-        assert self.inserting.wait(60)
+        assert self.inserting.wait(HANG_SECONDS)
         self.client.server.kill()
         self.killed.set()
         self.client.server.start()

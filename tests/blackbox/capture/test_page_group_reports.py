@@ -32,7 +32,7 @@ def test_groups_name_past_pages_in_every_report(engine, table):
         assert "SECRET" not in json.dumps(result) and "failed on the session table" not in server.log
         return result
 
-    with serving(engine, "--query-table", table, "--query-time-ms", "60s", env=EAGER) as server:
+    with serving(engine, "--query-table", table, env=EAGER) as server:
         site, other = Client(server), Client(server)
         server.allow_queries()
         for client in (site, other):

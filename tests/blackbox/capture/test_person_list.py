@@ -35,7 +35,7 @@ def fill(client):
 @pytest.fixture(scope="module", params=[*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
 def client(request):
     database = ("--clickhouse-database", "eu") if request.param == "shards" else ()
-    with serving(request.param, *database, "--query-time-ms", "60s") as server:
+    with serving(request.param, *database) as server:
         client = Client(server)
         client.other, client.empty = Client(server), Client(server)
         server.allow_queries()

@@ -29,7 +29,7 @@ def event(name, user, properties=None):
 @pytest.fixture(scope="module", params=["embedded", *(
     pytest.param(engine, marks=pytest.mark.slow) for engine in ("external", "shards"))])
 def site(request):
-    with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", "--slow-query-ms", "0",
+    with serving(request.param, "--query-table", "on", "--slow-query-ms", "0",
                  env=EAGER) as server:
         site = Client(server)
         site.others = [Client(server) for _ in range(3)]

@@ -169,7 +169,7 @@ def test_a_backlog_survives_a_kill_and_holds_up_only_its_project(make_server):
         server.kill()
     assert waiting()
     server.start()
-    client.send(event("u0", set={"last": "later"}), timeout=180)  # waits for the whole backlog
+    client.send(event("u0", set={"last": "later"}))  # waits for the whole backlog
     person = client.find("u0")
     assert (len(person["distinct_ids"]), person["properties"]) == (601, {"n": 600, "last": "later"})
     client.find("gone", 404)

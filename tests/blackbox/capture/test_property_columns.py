@@ -129,7 +129,7 @@ def insert_documents(project, rng):
 
 @pytest.fixture(params=["embedded", "external"])
 def either(request):
-    with serving(request.param, "--slow-query-ms", "0", "--query-time-ms", "60s") as server:
+    with serving(request.param, "--slow-query-ms", "0") as server:
         yield server
 
 
@@ -267,7 +267,7 @@ def test_columns_survive_a_crash_a_rebuild_and_a_restore(make_server, workdir):
 
 @integration
 def test_a_timeline_fits_in_memory_while_many_days_have_corrections(make_server):
-    server = make_server("--query-memory-bytes", "128MiB", "--query-time-ms", "60s", "--slow-query-ms", "0")
+    server = make_server("--query-memory-bytes", "128MiB", "--slow-query-ms", "0")
     project, other = Project(server), Project(server)
     project.wait()
     project.sql(f"SYSTEM STOP MERGES {TABLE}")

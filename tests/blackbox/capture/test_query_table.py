@@ -111,7 +111,7 @@ def test_a_verification_does_not_hold_up_a_shutdown(make_server, clickhouse):
         connection = site.server.connection(unix=True)
         connection.request("POST", "/api/v1/query-table/verify", "{}", {"Content-Type": "application/json"})
         site.state()  # a later request, so the server has read the first
-        assert site.server.stop() == 0
+        assert site.server.stop(30) == 0  # sooner than the verification's own timeout
         assert connection.getresponse().status >= 500
     finally:
         clickhouse.process.send_signal(signal.SIGCONT)

@@ -8,7 +8,7 @@ from conftest import verify
 from mutation_client import Client, edit_database
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from test_queue_storage import MIB, ask, file_size, make_older, page_view, problems
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 DISK_MIB = 64
 SMALL = ("--generation-bytes", "1MiB", "--min-free-bytes", "1MiB")
@@ -89,7 +89,7 @@ def test_a_kill_while_the_file_shrinks_loses_nothing(make_server, workdir, kind,
         workdir / "trace", f"{call}:signal=KILL:when={count}",
         paths=[f"{server.data}/tallyman.sqlite{suffix}"], calls=call))
     killed.start(wait=False)
-    assert killed.process.wait(90) == -9
+    assert killed.process.wait(HANG_SECONDS) == -9
     assert verify(server.data)["ok"]
     server.start()
     wait_for(lambda: file_size(server) < (FILES[kind] + 14) * MIB)

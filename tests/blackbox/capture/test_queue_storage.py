@@ -9,13 +9,14 @@ import pytest
 from conftest import verify
 from mutation_client import Client, edit_database
 from queued_text import DICTIONARY, queued_text
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 MIB = 1 << 20
 
 
 def ask(server, sql):
-    with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True, timeout=20)) as db:
+    with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True,
+                                            timeout=HANG_SECONDS)) as db:
         return db.execute(sql).fetchall()
 
 

@@ -11,7 +11,7 @@ from mutation_client import TABLE, edit_database
 from person_client import event
 from real_shards import RealShards
 from shard_site import Site, remove_old_parts_soon, uuids
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.costly
 LOST = "engine_events_lost"
@@ -43,7 +43,7 @@ def users(count):
 
 
 def check_loss(site, text):
-    assert text in site.server.cli("wait", "--timeout", "90", check=1).stderr
+    assert text in site.server.cli("wait", "--timeout", str(HANG_SECONDS), check=1).stderr
     assert text in site.problems()[LOST] and site.delivery()["events_lost"]
 
 

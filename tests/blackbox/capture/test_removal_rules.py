@@ -171,7 +171,7 @@ def test_sessions_follow_erasures_under_any_clock():
         for number, seconds in enumerate([7200, 0, -7200]):
             restart_with_clock(server, seconds)
             site.cli("erase", f"user{number}", "--yes")
-            server.settle(seconds=60)
+            server.settle()
             assert f"user{number}" not in column(server, "SELECT distinct_id FROM tallyman.sessions_v1")
 
 

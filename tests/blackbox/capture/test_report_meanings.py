@@ -16,7 +16,7 @@ NO_PROFILE = {"$process_person_profile": False}
     pytest.param(engine, marks=pytest.mark.slow) for engine in ("unstored", "external", "shards"))])
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
-    with serving(engine, "--query-table", "on", "--query-time-ms", "60s", "--slow-query-ms", "0", env=env) as server:
+    with serving(engine, "--query-table", "on", "--slow-query-ms", "0", env=env) as server:
         server.sites = [Client(server) for _ in range(9)]
         server.allow_queries()
         yield server
@@ -217,7 +217,7 @@ def test_a_reader_without_the_right_to_the_view_of_event_parts_still_gets_report
         assert count
         return older
 
-    with serving("external", "--query-table", "on", "--query-time-ms", "60s") as server:
+    with serving("external", "--query-table", "on") as server:
         server.sites = [site := Client(server)]
         server.allow_queries(as_released)
         assert reports_of(server, view("ann", at(2)))("traffic")["current"]["visitors"] == 1

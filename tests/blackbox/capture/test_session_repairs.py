@@ -8,7 +8,7 @@ from clickhouse_relay import OldVersion, Relay, forward, refusal
 from mutation_client import TABLE
 from session_checks import STORED, stored_events, stored_versions
 from test_session_table import Site, view
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 HOUR = "toDateTime64('2025-03-03 13:00:00', 3, 'UTC')"
@@ -41,7 +41,7 @@ def relayed(make_server, clickhouse):
 
 @pytest.mark.costly
 def test_a_change_replaces_one_slice_of_an_import_and_no_file_of_another_project():
-    with serving("embedded", "--query-time-ms", "60s", env=EAGER) as server:
+    with serving("embedded", env=EAGER) as server:
         site, other = Site(server), Site(server)
         other.send(view("ann", 100))
         site.insert(34_000, f"{HOUR} + toIntervalMillisecond(number)")
@@ -64,7 +64,7 @@ def test_a_change_replaces_one_slice_of_an_import_and_no_file_of_another_project
         site.send(view("bob", 100))
         server.cli("person", "erase", site.name, "bob", "--physical", "--yes", check=0)
         assert stored_events(site) == left
-        server.cli("project", "delete", site.name, "--yes", "--wait", "60", check=0)
+        server.cli("project", "delete", site.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
         assert site.sql(f"SELECT count() FROM {STORED} WHERE project = '{site.name}'") == "0"
         assert files(other) == untouched and site.sql(f"EXISTS {STORED}_repair") == "0"
 
@@ -82,7 +82,7 @@ def test_a_report_is_repeated_only_after_its_own_repair_and_then_on_the_table(re
                 changed.server.settle(changed.name)
         return body
 
-    site, other = relayed(watch, "--clickhouse-readers", "file", "--query-time-ms", "120s")
+    site, other = relayed(watch, "--clickhouse-readers", "file")
     events = {}
     for each in site, other:
         first = view("ann", 100)
@@ -143,7 +143,7 @@ def test_a_mutation_of_the_events_does_not_plan_every_project(relayed):
     other.send(view("ann", 100))
     site.send(view("ann", 100))
     statements.clear()
-    site.server.cli("project", "delete", site.name, "--yes", "--wait", "60", check=0)
+    site.server.cli("project", "delete", site.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
     wait_for(lambda: site.server.settle() or any(body.startswith(b"WITH states") for body in statements))
     site.server.settle()
     assert not [body for body in statements if b"AS intact" in body and other.name.encode() in body]

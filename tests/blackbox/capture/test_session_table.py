@@ -19,7 +19,7 @@ integration, slow = pytest.mark.integration, pytest.mark.slow
 
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))
 def server(request):
-    with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as running:
+    with serving(request.param, "--query-table", "on", env=EAGER) as running:
         running.sites = [Site(running) for _ in range(35)]  # an external server's readers are installed once
         running.allow_queries()
         yield running
@@ -397,7 +397,7 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
 
 @integration
 def test_the_catalog_answers_with_millions_of_property_names():
-    with serving("embedded", "--query-memory-bytes", "384MiB", "--query-time-ms", "120s") as server:
+    with serving("embedded", "--query-memory-bytes", "384MiB") as server:
         site = Site(server)
         server.settle()
         site.sql("INSERT INTO tallyman.events_v2 (project, uuid, event_id, received_at, timestamp, type, event, "
@@ -430,7 +430,7 @@ def test_erasure_and_project_deletion_reach_the_table(server):
 @pytest.mark.parametrize("engine", engines(slow))
 @pytest.mark.parametrize("unseen", [False, True], ids=["running", "stopped"])
 def test_an_operator_s_changes_reach_the_reports(engine, unseen):
-    with serving(engine, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as server:
+    with serving(engine, "--query-table", "on", env=EAGER) as server:
         site = Site(server)
         server.allow_queries()
         server.settle()
@@ -465,7 +465,7 @@ def test_an_operator_s_changes_reach_the_reports(engine, unseen):
 @pytest.mark.parametrize("change", ["correction", "deletion"])
 def test_a_change_made_while_the_clock_was_ahead_reaches_the_reports(engine, change):
     """Each start also runs the retention, which covers a stored part: that of an event with a wrong date."""
-    with serving(engine, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as server:
+    with serving(engine, "--query-table", "on", env=EAGER) as server:
         site = Site(server)
         server.allow_queries()
         server.settle()
@@ -499,7 +499,7 @@ def test_what_is_missing_is_built_again(server, loss):
     except AssertionError as error:  # The server may notice the first damaged part, and empty the table meanwhile.
         assert "Cancelled mutating parts" in str(error)
     assert site.totals() == (2, 2, 2)
-    server.settle(seconds=300)  # The sessions of all the module's projects are built again.
+    server.settle()  # The sessions of all the module's projects are built again.
     site.tamper("browser = 'stored', origins = toString(['', '', '', '', '', '', 'stored', '', ''])")
     assert listed(site.report(), "browsers") == {"stored": 2}
     site.tamper("browser = '', origins = toString(arrayWithConstant(9, ''))")

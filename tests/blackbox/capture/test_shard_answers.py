@@ -9,7 +9,7 @@ import pytest
 from both_engines import EAGER, serving
 from export_client import server_flags
 from mutation_client import edit_database
-from shard_site import BUILD_SECONDS, Site, run_verify
+from shard_site import Site, run_verify
 from test_property_columns import FASTER, OTHERS
 from test_session_table import PERIOD, view
 
@@ -127,7 +127,7 @@ def fill(site, events, calls):
     server, events = site.server, copy.deepcopy(events)
     if site.has_table:
         site.call("add-property-column", "columns", 202, {"property": "plan"})
-    server.settle(seconds=BUILD_SECONDS)
+    server.settle()
     server.cli("sinks", "pause", check=0)
     site.send(*events)
     assert site.request("POST", "/v1/batch", {"writeKey": site.token, "batch": calls}).status == 200
@@ -135,7 +135,7 @@ def fill(site, events, calls):
     edit_database(server, "UPDATE projects SET created_ms = 1; UPDATE events SET checksum = NULL, "
                           f"received_ms = {int(FIRST_DAY.timestamp())} * 1000 + id * 300000")
     server.start().cli("sinks", "resume", check=0)
-    server.settle(seconds=BUILD_SECONDS)
+    server.settle()
     for n, item in enumerate(events[:8]):
         site.change(item, distinct_id=f"user{n}", event="signup")
     for item in events[8:12]:
@@ -147,7 +147,7 @@ def fill(site, events, calls):
 @pytest.fixture(scope="module", params=[("off", "eu"), ("on", "tallyman")], ids="-".join)
 def sites(request, tmp_path_factory):
     table, database = request.param
-    flags = *server_flags(tmp_path_factory.mktemp("key")), "--query-table", table, "--query-time-ms", "60s"
+    flags = *server_flags(tmp_path_factory.mktemp("key")), "--query-table", table
     events, calls = visits(random.Random(1), 0, 60), segment_visits()
     with contextlib.ExitStack() as stack:
         single = stack.enter_context(serving("embedded", *flags, env=EAGER))
@@ -163,7 +163,7 @@ def sites(request, tmp_path_factory):
 def compare(sites, requests):
     """Of an error, only the code must be the same. The servers made their corrections at different times."""
     def answer(site, method, path, body):
-        response = site.request(method, path, body, timeout=120)
+        response = site.request(method, path, body)
         if response.status != 200:
             return response.status, response.json.get("code") or response.body
         rows = [row | {"corrected_at": None} for row in response.json.get("data", [])]

@@ -8,8 +8,8 @@ from mutation_client import TABLE
 from person_client import identify
 from real_shards import CLUSTER, LossyLink, RealShards, cluster_entry
 from session_checks import stored_events
-from shard_site import BUILD_SECONDS, Site, crowd, retry_now, run_verify, uuids
-from waiting import wait_for
+from shard_site import Site, crowd, retry_now, run_verify, uuids
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
@@ -23,7 +23,7 @@ def start(make_server, workdir):
     """Starts a number of shards, whose cluster is not defined yet, and a server with one project."""
     shards = []
 
-    def make(count, flags=lambda shards: shards.flags, time_limit="60s"):
+    def make(count, flags=lambda shards: shards.flags, time_limit=f"{HANG_SECONDS}s"):
         shards.append(RealShards(workdir / "clickhouse", count, free_port, defined=False))
         shards[0].start()
         env = EAGER | {"TALLYMAN_QUERY_TIME_MS": time_limit}
@@ -59,8 +59,7 @@ def add_shard(site, *flags):
 
 
 def refusal(site, *flags):
-    result = tallyman("serve", "--data", str(site.server.data), "--listen", f"127.0.0.1:{free_port()}", *flags,
-                      timeout=30)
+    result = tallyman("serve", "--data", str(site.server.data), "--listen", f"127.0.0.1:{free_port()}", *flags)
     assert result.returncode == 2, (flags, result.stderr)
     return result.stderr
 
@@ -155,7 +154,7 @@ def test_invalid_settings_are_refused(workdir):
                          (("--clickhouse-shards", f"http://127.0.0.1:{a},,", *cluster), "clickhouse_shards"),
                          (("--clickhouse-shards", f"http://127.0.0.1:{a},http://u:hunter2@127.0.0.1:{b}", *cluster),
                           "clickhouse_shards")]:
-        result = tallyman("serve", "--data", str(workdir), "--listen", f"127.0.0.1:{free_port()}", *flags, timeout=30)
+        result = tallyman("serve", "--data", str(workdir), "--listen", f"127.0.0.1:{free_port()}", *flags)
         assert result.returncode == 2 and named in result.stderr and "hunter2" not in result.stderr, flags
 
 
@@ -236,7 +235,7 @@ def test_a_backup_from_before_a_shard_was_added_still_reaches_the_later_events(s
     later = site.deliver(crowd())
     restore(site, workdir / "backup")
     site.server.start().cli("sinks", "resume", check=0)
-    site.server.settle(seconds=BUILD_SECONDS)
+    site.server.settle()
     resent = site.request("POST", "/batch", {"api_key": site.token, "batch": old + between + later})
     assert resent.json["duplicates"] == len(old + between + later)
     events = [item for part in (old, between, later) for item in change_and_delete(site, part)]
@@ -270,7 +269,7 @@ def test_a_uuid_that_is_stored_twice_after_a_restore_counts_once(start, workdir,
     if grown:
         site.shards.install_readers(site.server)
     site.server.cli("sinks", "resume", check=0)
-    site.server.settle(seconds=BUILD_SECONDS)
+    site.server.settle()
     # The first home keeps the event, or its tombstone. Only there does the second payload replace the first.
     current = {row.split()[0]: (number, row.split()[1]) for number, shard in enumerate(site.shards, 1)
                for row in shard.sql(f"SELECT uuid, event FROM {TABLE} FINAL").splitlines()}
@@ -291,7 +290,7 @@ def test_a_uuid_that_is_stored_twice_after_a_restore_counts_once(start, workdir,
 
 @slow
 def test_the_embedded_engine_s_events_are_copied_to_shards(make_server, workdir):
-    server = make_server(env=EAGER | {"TALLYMAN_QUERY_TIME_MS": "60s"})
+    server = make_server(env=EAGER)
     with RealShards(workdir / "clickhouse", 3, free_port) as shards:
         site = Site(server, shards)
         events, queued = site.deliver(crowd(set={"a": 1})), crowd()
@@ -317,7 +316,7 @@ def test_the_embedded_engine_s_events_are_copied_to_shards(make_server, workdir)
         restart(site, *shards.flags)
         shards.install_readers(server)
         server.cli("sinks", "resume", check=0)
-        server.settle(seconds=BUILD_SECONDS)
+        server.settle()
         check_all(site, change_and_delete(site, events, deleted) + queued)
         assert shards.each("SELECT count() FROM q.persons") == ["48"] * 3
 

@@ -28,7 +28,7 @@ REPORTS = {"traffic": {}, "trend": {}, "funnel": {"steps": ["$pageview", "signup
 def server(tmp_path_factory):
     port = free_port()
     with serving("shards", *server_flags(tmp_path_factory.mktemp("key")), "--clickhouse-listen", f"127.0.0.1:{port}",
-                 "--query-table", "on", "--query-time-ms", "60s", env=ENV | EAGER, shards=3) as running:
+                 "--query-table", "on", env=ENV | EAGER, shards=3) as running:
         running.listener = port
         running.sites = [Site(running, running.clickhouse) for _ in range(24)]  # readers are installed once
         running.allow_queries()

@@ -41,7 +41,7 @@ def check_reports(site, key):
 
 @pytest.mark.parametrize("engine", [*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
 def test_parameters_reach_no_report_even_if_an_earlier_release_stored_them(engine):
-    with serving(engine, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as server:
+    with serving(engine, "--query-table", "on", env=EAGER) as server:
         site = Client(server, server.clickhouse.everywhere if engine == "shards" else server.sql)
         server.allow_queries()
         batch = [{"event": "$screen", "distinct_id": f"u{n}", "timestamp": "2025-03-03T12:00:00Z", "properties": sent}
@@ -135,7 +135,7 @@ def test_a_viewer_sees_only_the_allowed_fields(engine, table):
         seen.update(re.findall(r"(?:open|secret)\d+x", json.dumps(response.json)))
         return response.json
 
-    with serving(engine, "--query-table", table, "--query-time-ms", "60s", env=EAGER) as server:
+    with serving(engine, "--query-table", table, env=EAGER) as server:
         site, marked, seen, probe = Client(server), Marked(), set(), {"contains": "secret"}
         server.allow_queries()
         assert site.request("POST", "/batch", {"api_key": site.token, "batch": marked.posthog}).status == 200

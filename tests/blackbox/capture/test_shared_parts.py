@@ -124,7 +124,7 @@ def test_other_projects_change_no_response(engine, count):
     seed = int(os.environ.get("SEED", 1))
     print("SEED", seed)
     rng = random.Random(seed)
-    with serving(engine, "--query-table", "on", "--query-time-ms", "60s") as server:
+    with serving(engine, "--query-table", "on") as server:
         client = Client(server)
         server.allow_queries()
         server.settle()

@@ -11,7 +11,7 @@ from clickhouse_relay import Relay
 from conftest import free_port
 from fake_clickhouse import (BODY_200, CUT, DROP, DROP_AFTER_COMMIT, EXCEPTION_200, PROXY_503, TOO_LARGE, Error,
                              FakeClickHouse, Hang, first, script)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -50,7 +50,7 @@ class World:
     def sink(self):
         return self.server.get("/api/v1/status", unix=True).json["sink"]
 
-    def drained(self, *projects, seconds=90):
+    def drained(self, *projects, seconds=HANG_SECONDS):
         names = projects or list(self.sent)
         wait_for(lambda: all(self.delivery(p)["pending"] == 0 for p in names), self.sink, seconds)
 
@@ -122,7 +122,7 @@ def test_c17_unknown_table(make_server):
         assert world.delivery("demo")["pending"] == 100
         assert not far.rows
         far.tables = True
-        world.drained(seconds=40)
+        world.drained()
         world.check()
 
 
@@ -194,7 +194,7 @@ def test_c55_smaller_batches_pass(world):
     world.far.faults = [lambda i: Error(241, "Memory limit") if len(i.body) > 200_000 else None]
     for _ in range(4):
         world.put("demo", 500)
-    world.drained(seconds=60)
+    world.drained()
     world.check()
 
 
@@ -202,7 +202,7 @@ def test_413_smaller_requests_pass(world):
     world.far.faults = [lambda i: TOO_LARGE if len(i.body) > 100_000 else None]
     for _ in range(4):
         world.put("demo", 500)
-    world.drained(seconds=60)
+    world.drained()
     world.check()
 
 
@@ -220,7 +220,7 @@ def test_c49_a_table_without_uuid_in_its_key_is_refused(make_server):
         wait_for(lambda: "uuid" in world.sink()["error"], what="the reason in the status")
         assert not far.inserts
         far.engine = far.engine.replace("(project, event)", "(project, uuid)")
-        world.drained(seconds=40)
+        world.drained()
         world.check()
         assert "fsync_after_insert" in world.sink()["error"]  # a warning stays
 

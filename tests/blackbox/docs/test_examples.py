@@ -11,6 +11,7 @@ import subprocess
 import pytest
 
 from conftest import BINARY, ROOT, free_port, tallyman
+from waiting import HANG_SECONDS
 
 ADDRESS = "127.0.0.1:8080"
 # `tallyman wait` also waits for quarantined events, which one page leaves for its next example.
@@ -64,7 +65,7 @@ def run_script(script, directory, seconds):
                 os.killpg(shell.pid, signal.SIGKILL)
 
 
-def check_page(text, make_server, directory, seconds=180):
+def check_page(text, make_server, directory, seconds=HANG_SECONDS):
     # No example may reach the real Internet Archive, or a server that this test did not start.
     unused = f"http://127.0.0.1:{free_port()}"
     flags = shlex.split(" ".join(re.findall(r"^<!-- serve: (.*) -->$", text, re.M)))
@@ -72,8 +73,7 @@ def check_page(text, make_server, directory, seconds=180):
     key = str(directory / "data-pipeline.key")
     assert tallyman("pipeline", "keygen", key).returncode == 0
     server = make_server("--pipeline-key-file", key, *flags,
-                         env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused,
-                              "TALLYMAN_QUERY_TIME_MS": "60s"})
+                         env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused})
     (directory / "examples").symlink_to(ROOT / "examples")
     examples = examples_in(text.replace(ADDRESS, f"{server.host}:{server.port}"))
     wait = "" if server.env.get("TALLYMAN_ENGINE") == "off" else "wait_for_delivery"
@@ -111,7 +111,7 @@ def test_examples_work_as_written(page, make_server, workdir):
 def test_all_pages_work_on_one_server_after_the_readme(step, make_server, workdir):
     """Between the two orders, each page runs after every other."""
     readme, *others = [page.read_text() for page in PAGES]
-    check_page("".join([readme, *others[::step]]), make_server, workdir, seconds=480)
+    check_page("".join([readme, *others[::step]]), make_server, workdir)
 
 
 @pytest.mark.no_engine

@@ -62,7 +62,7 @@ def test_the_original_lines_come_back_and_the_history_continues(make_server, man
         with open(log / name, "ab") as file:
             file.write(torn)
     before = files_in(log)
-    assert "tallyman adopt --data" in server.cli("serve", "--listen", "", check=1, timeout=20).stderr
+    assert "tallyman adopt --data" in server.cli("serve", "--listen", "", check=1).stderr
 
     assert f"{len(events)} events. The chain head is {head_of(events)}" in adopt(server.data)
     assert lines_in(server.data / "journal") == lines
@@ -120,7 +120,7 @@ def test_a_segment_that_lost_its_record_is_not_dropped(workdir, sealed):
     manifest = workdir / "log" / "manifest.jsonl"
     manifest.write_bytes(manifest.read_bytes()[:-1])
     assert "the only copy of its events" in adopt(workdir, 1)
-    assert tallyman("serve", "--data", str(workdir), "--listen", "", "--engine", "off", timeout=20).returncode == 1
+    assert tallyman("serve", "--data", str(workdir), "--listen", "", "--engine", "off").returncode == 1
     with open(manifest, "ab") as file:
         file.write(b"\n")
     assert "Adopted" in adopt(workdir)

@@ -9,6 +9,7 @@ import subprocess
 import pytest
 
 from conftest import BINARY, event, replay_all, tallyman
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 
@@ -28,7 +29,7 @@ def live_append(server):
 
 def send(process, text):
     process.stdin.write(text.encode())
-    assert select.select([process.stdout], [], [], 30)[0], "no receipt"
+    assert select.select([process.stdout], [], [], HANG_SECONDS)[0], "no receipt"
     return json.loads(process.stdout.readline())
 
 
@@ -37,7 +38,7 @@ def test_pipe_is_flushed_when_idle_and_on_a_signal(server):
         assert send(process, LINES[0] + LINES[1] + LINES[2][:20])["events"] == 2
         process.stdin.write((LINES[2][20:] + LINES[3][:20]).encode())
         process.send_signal(signal.SIGTERM)
-        assert process.wait(30) == 1
+        assert process.wait(HANG_SECONDS) == 1
         assert b"events stored: 3; an incomplete event was not sent" in process.stderr.read()
     rerun = server.cli(*APPEND, "-", input="".join(LINES), check=0)
     assert [(r["batch_id"], r["status"]) for r in map(json.loads, rerun.stdout.splitlines())] == [
@@ -61,7 +62,7 @@ def test_signal_while_the_server_is_down_names_the_unsent_lines(server):
         server.stop()
         process.stdin.write(LINES[1].encode())
         process.send_signal(signal.SIGTERM)
-        assert process.wait(30) == 1
+        assert process.wait(HANG_SECONDS) == 1
         assert b"events from line 2 on have no receipt" in process.stderr.read()
 
 

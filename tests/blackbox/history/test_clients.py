@@ -16,7 +16,7 @@ import time
 import cluster_kit
 import pytest
 from conftest import ROOT, batch, event, kill_with_children, replay_all, tallyman
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly, pytest.mark.no_engine]
 postgres = cluster_kit.postgres
@@ -39,7 +39,7 @@ class Package:
         shutil.copytree(ROOT / "clients" / language, directory / "source",
                         ignore=shutil.ignore_patterns("node_modules", "dist", "build", "*.tgz"))
         # The registry's certificate is checked against the true time.
-        subprocess.run(INSTALL[language], shell=True, cwd=directory, check=True, timeout=300,
+        subprocess.run(INSTALL[language], shell=True, cwd=directory, check=True, timeout=HANG_SECONDS,
                        env={**os.environ, "LD_PRELOAD": ""})
         shutil.rmtree(directory / "source")
         self.driver = shutil.copy(ROOT / f"tests/history-clients/driver.{self.suffix}", directory)
@@ -48,7 +48,7 @@ class Package:
         return [*self.interpreter, self.driver, name, url, json.dumps(options)]
 
     def run(self, *args, **options):
-        return subprocess.check_output(self.command(*args, **options), text=True, timeout=120).split()
+        return subprocess.check_output(self.command(*args, **options), text=True, timeout=HANG_SECONDS).split()
 
 
 @pytest.fixture(scope="session")

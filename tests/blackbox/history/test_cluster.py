@@ -19,7 +19,7 @@ from conftest import batch, event, replay_all, tallyman
 from erasure_kit import SECRET, decompress, holders, ids_of, personal, request_erasure, state_of
 from mutation_client import Client
 from proof_kit import Auditor
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 postgres, proxy = cluster_kit.postgres, cluster_kit.proxy
@@ -91,10 +91,10 @@ def test_a_checkpoint_does_not_cover_an_unconfirmed_group(instance, proxy):
     a = instance.first(via=proxy.via)
     instance.append()
     before, held, release = instance.request("GET", "/v1/checkpoint").body, threading.Event(), threading.Event()
-    proxy.at("confirmation response", lambda *_: (held.set(), release.wait(90)), forward=True)
+    proxy.at("confirmation response", lambda *_: (held.set(), release.wait(HANG_SECONDS)), forward=True)
     with concurrent.futures.ThreadPoolExecutor() as pool:
         appended = pool.submit(instance.append)
-        assert held.wait(90)
+        assert held.wait(HANG_SECONDS)
         try:
             with contextlib.suppress(TimeoutError):
                 assert a.get("/v1/checkpoint", timeout=0.3).body == before
@@ -160,7 +160,7 @@ def test_pipelined_requests_keep_their_order_across_full_groups(instance):
     writes = [("/v1/events", body) for body in [*bodies, bodies[-1], batch("b19")]]
     writes += [("/v1/sources/retire", {"source": "test"}), ("/v1/events", batch("late"))]
     with socket.socket(socket.AF_UNIX) as client:
-        client.settimeout(90)
+        client.settimeout(HANG_SECONDS)
         client.connect(a.socket_path)
         client.sendall("".join(f"POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(json.dumps(body))}\r\n\r\n"
                                + json.dumps(body) for path, body in writes).encode()
@@ -237,7 +237,7 @@ def test_takeovers_under_load_lose_and_double_nothing(instance, rounds):
 @pytest.mark.parametrize("failure", ["cancel", "setting", pytest.param("restart", marks=pytest.mark.slow)])
 def test_nothing_is_acknowledged_without_a_replica(instance, postgres, proxy, failure):
     def end_the_wait():
-        stopped.wait(90)
+        stopped.wait(HANG_SECONDS)
         waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
         wait_for(lambda: postgres.sql(f"SELECT pid {waiting}"), "the commit to wait")
         if failure == "cancel":
@@ -255,7 +255,7 @@ def test_nothing_is_acknowledged_without_a_replica(instance, postgres, proxy, fa
     proxy.at("statement", lambda *_: (postgres.stop(*postgres.replicas), stopped.set()), forward=True)
     try:
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            follower = pool.submit(a.get, "/v1/events?follow=true", timeout=90)
+            follower = pool.submit(a.get, "/v1/events?follow=true")
             disruption = pool.submit(end_the_wait)
             append_until_interrupted(a, proxy, batch("unconfirmed"))
             disruption.result()
@@ -331,9 +331,9 @@ def test_a_suspended_node_commits_nothing_after_a_takeover(instance, proxy):
     instance.append()
     held = threading.Event()
     proxy.at("statement", lambda *message: (a.process.send_signal(signal.SIGSTOP), late.hold(*message), held.set()))
-    with contextlib.closing(a.connection(timeout=90)) as client:
+    with contextlib.closing(a.connection()) as client:
         client.request("POST", "/v1/events", json.dumps(batch("fenced")))
-        assert held.wait(90)
+        assert held.wait(HANG_SECONDS)
         wait_for(instance.node("b", takeover=SOON).ready, "the takeover")
         late.deliver()
         a.process.send_signal(signal.SIGCONT)

@@ -9,6 +9,7 @@ import pathlib
 import subprocess
 
 import pytest
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 
@@ -57,7 +58,7 @@ class Machine:
         (self.root / "var/lib/dpkg/status").write_bytes(content)
 
     def run(self, *options, zone="UTC"):
-        return subprocess.run([CONNECTOR, "--root", self.root, *options], capture_output=True, timeout=60,
+        return subprocess.run([CONNECTOR, "--root", self.root, *options], capture_output=True, timeout=HANG_SECONDS,
                               env={**os.environ, "TZ": zone, "TALLYMAN": TALLYMAN})
 
     def events(self, zone="UTC"):
@@ -214,7 +215,7 @@ def test_only_what_is_new_is_added_though_the_log_has_grown_and_rotated(machine,
     assert list(map(without_status, old)) == [without_status(r) for r in first if "log" in r["batch_id"]]
     assert sum(r["events"] for r in day) == 50
     assert [r["status"] for r in second if "status" in r["batch_id"]] == ["committed"]
-    replay = subprocess.run([TALLYMAN, "replay", "--data", served], capture_output=True, timeout=60)
+    replay = subprocess.run([TALLYMAN, "replay", "--data", served], capture_output=True, timeout=HANG_SECONDS)
     events = [json.loads(line) for line in replay.stdout.splitlines()]
     keys = [e["record_key"] for e in events if e.get("stream") == "log"]
     assert keys == [f"p{i}:all" for i in range(50)]

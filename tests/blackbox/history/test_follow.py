@@ -17,7 +17,7 @@ import types
 import pytest
 from conftest import BINARY, SCRATCH, Server, batch, event, free_port, replay_all
 from follower import Follower
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED, SMALL, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -40,7 +40,7 @@ def silence():
     place = tempfile.mkdtemp(prefix="t-", dir=base)
     quiet = Silence(Server(pathlib.Path(place) / "data", env={"TALLYMAN_ENGINE": "off"}).start())
     yield quiet
-    quiet.thread.join(90)
+    quiet.thread.join(HANG_SECONDS)
     quiet.server.stop()
     shutil.rmtree(place, ignore_errors=True)
 
@@ -49,10 +49,10 @@ class Silence:
     def __init__(self, server):
         self.server = server
         self.first = append(server, "one", event(1), source="a")["last_event_id"]
-        self.records, self.frames, self.unfiltered = (Follower(server, timeout=60, source="b"),
-                                                      Follower(server, timeout=60, sse=True, source="b"),
-                                                      Follower(server, timeout=60, sse=True))
-        self.idle = Follower(server, timeout=60)
+        self.records, self.frames, self.unfiltered = (Follower(server, source="b"),
+                                                      Follower(server, sse=True, source="b"),
+                                                      Follower(server, sse=True))
+        self.idle = Follower(server)
         for f in (self.records, self.frames, self.unfiltered, self.idle):
             f.until_caught_up()
         self.start = time.monotonic()
@@ -221,7 +221,7 @@ class Load:
     def end(self):
         self.stop.set()
         for thread in self.threads:
-            thread.join(60)
+            thread.join(HANG_SECONDS)
         if self.failures:
             raise self.failures[0]
         return max(last for _, last, _ in self.ranges)
@@ -271,7 +271,7 @@ def test_L26_no_gap_and_no_double_from_the_files_to_the_ring(make_server):
     append(server, "wake", event(1), source="s0")  # whoever waits sees that it is over
     append(server, "wake", event(3), source="s1")
     for thread in threads:
-        thread.join(60)
+        thread.join(HANG_SECONDS)
         assert not thread.is_alive()
     assert not failures, failures[0]
     everything = replay_all(server, limit=100000)
@@ -286,9 +286,9 @@ def test_L26_no_gap_and_no_double_from_the_files_to_the_ring(make_server):
 def test_L28_a_slow_follower_is_served_from_the_files_and_slows_nobody(make_server):
     """Its client takes nothing for longer than write_stall_ms during a burst, then everything, once."""
     server = make_server("--generation-bytes", "1MiB", "--write-stall-ms", "500")
-    slow = [Follower(server, rcvbuf=4096, timeout=60), Follower(server, sse=True, rcvbuf=4096, timeout=60),
-            Follower(server, unix=True, timeout=60)]
-    quick = Follower(server, timeout=60).until_caught_up()
+    slow = [Follower(server, rcvbuf=4096), Follower(server, sse=True, rcvbuf=4096),
+            Follower(server, unix=True)]
+    quick = Follower(server).until_caught_up()
     for n in range(50):
         append(server, f"b{n}", *[event(i) | {"payload": f"{n} {i} " + "x" * 200} for i in range(500)])
         quick.until(lambda x, n=n: len(x.events) >= 500 * (n + 1))
@@ -321,15 +321,15 @@ def test_sealing_beside_followers_changes_nothing(make_server):
     server = make_server(*SMALL)
     for n in range(40):
         append(server, f"b{n}", *[event(i) | {"payload": f"{n} {i} " + "x" * 300} for i in range(100)])
-    middle = [Follower(server, sse=sse, rcvbuf=4096, timeout=60, limit=50) for sse in (False, True)]
-    at_end = Follower(server, timeout=60).until_caught_up()
+    middle = [Follower(server, sse=sse, rcvbuf=4096, limit=50) for sse in (False, True)]
+    at_end = Follower(server).until_caught_up()
     for f in middle:
         f.until(lambda x: len(x.events) > 0)
     server.cli("seal", check=0)
     assert list((server.data / "journal" / "segments").iterdir())
     last = append(server, "after", event(1))["last_event_id"]
     everything = replay_all(server, limit=100000)
-    for f in [*middle, at_end, Follower(server, timeout=60), Follower(server, sse=True, after=middle[0].ids[0], timeout=60)]:
+    for f in [*middle, at_end, Follower(server), Follower(server, sse=True, after=middle[0].ids[0])]:
         f.until(lambda x: x.ids[-1:] == [last])
         assert f.events == everything[len(everything) - len(f.events):]
         assert f.after or len(f.events) == len(everything)
@@ -352,7 +352,7 @@ def test_large_events_are_not_held_for_clients_that_stop(make_server):
     small = append(server, "small", event(1))["last_event_id"]
     large = append(server, "large", event(2) | {"payload": "0123456789abcdef" * (size // 16)}, event(3))
     before = rss_bytes(server)
-    stuck = [Follower(server, sse=i % 2 == 1, unix=True, after=small, limit=1, timeout=60) for i in range(count)]
+    stuck = [Follower(server, sse=i % 2 == 1, unix=True, after=small, limit=1) for i in range(count)]
     for f in stuck:
         f.read()  # the head, and the beginning of the event
     reads = -1
@@ -382,7 +382,7 @@ class Crowd:
         self.selector = selectors.DefaultSelector()
         self.followers = []
         for i in range(count):
-            f = Follower(server, sse=i % 2 == 1, timeout=60, **query)
+            f = Follower(server, sse=i % 2 == 1, **query)
             f.sock.setblocking(False)
             self.selector.register(f.sock, selectors.EVENT_READ, f)
             self.followers.append(f)
@@ -439,7 +439,7 @@ def test_a_thousand_followers_cost_little(make_server):
     stopping = threading.Thread(target=server.stop)
     stopping.start()
     crowd.until(lambda f: f.closed)
-    stopping.join(30)
+    stopping.join(HANG_SECONDS)
     assert {f.end for f in crowd.followers} == {"shutdown"} and not any(f.cut for f in crowd.followers)
 
 
@@ -457,7 +457,7 @@ def test_shutdown_ends_followers_also_stuck_ones(make_server, sse):
     process.send_signal(signal.SIGTERM)
     idle.until_closed()
     assert idle.end == "shutdown" and not idle.cut
-    assert process.wait(30) == 0
+    assert process.wait(HANG_SECONDS) == 0
     assert time.monotonic() - start < 25
     server.process = None
     stuck.until_closed()
@@ -470,7 +470,7 @@ def test_a_follower_in_the_middle_of_its_snapshot_ends_well_at_a_stop(make_serve
     server = make_server()
     for n in range(4):
         append(server, f"a{n}", *[event(i) | {"payload": "x" * 2000} for i in range(5000)])
-    f = Follower(server, rcvbuf=4096, timeout=60)
+    f = Follower(server, rcvbuf=4096)
     f.until(lambda x: len(x.events) > 0)
     server.process.send_signal(signal.SIGTERM)
     f.until_closed()
@@ -541,7 +541,7 @@ def test_kill_9_and_going_on(make_server, workdir, sse):
         server.kill()
         load.stop.set()
         for thread in load.threads:
-            thread.join(30)
+            thread.join(HANG_SECONDS)
         acked += load.ranges
         f.until_closed()
         assert f.cut
@@ -587,7 +587,7 @@ def test_cli_follows_across_a_restart(make_server):
         assert process.poll() is None
     finally:
         process.kill()
-        process.communicate(timeout=30)
+        process.communicate(timeout=HANG_SECONDS)
     after = server.cli("follow", "--until-caught-up", "--after", last, check=0)
     assert after.stdout == ""
 
@@ -606,7 +606,7 @@ def test_cli_retries_anew_after_each_idle_connection(make_server):
         assert json.loads(process.stdout.readline())["event_id"] == last
     finally:
         process.kill()
-        process.communicate(timeout=30)
+        process.communicate(timeout=HANG_SECONDS)
 
 
 def test_cli_says_where_to_go_on(make_server):
@@ -616,7 +616,7 @@ def test_cli_says_where_to_go_on(make_server):
     process = follow_cli(server, "--retry", "0")
     assert json.loads(process.stdout.readline())["event_id"] == last
     server.stop()
-    _, err = process.communicate(timeout=60)
+    _, err = process.communicate(timeout=HANG_SECONDS)
     assert process.returncode == 1
     assert f"continue with --after {last}" in err.decode() and "shutdown" in err.decode()
     gone = server.cli("follow")
@@ -625,7 +625,7 @@ def test_cli_says_where_to_go_on(make_server):
 
 def test_what_was_passed_over_and_silence_are_told_in_time(silence):
     """A filtered follower's cursor moves, at most every 10 s; an idle stream has a heartbeat every 15 s."""
-    silence.thread.join(90)
+    silence.thread.join(HANG_SECONDS)
     assert silence.failure is None and not silence.thread.is_alive()
     nd, sse = silence.records, silence.frames
     assert 9 < silence.moved_s < 40 and 14 < silence.comment_s < 60
@@ -691,4 +691,4 @@ def test_L50_events_pass_nginx_with_its_buffering_on(make_server, workdir):
         assert f.cut and f.end is None
     finally:
         nginx.terminate()
-        nginx.wait(20)
+        nginx.wait(HANG_SECONDS)

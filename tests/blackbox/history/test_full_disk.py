@@ -7,7 +7,7 @@ import warnings
 import pytest
 from conftest import replay_all, verify
 from proof_kit import Auditor, root_of
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import World, wait_ready
 
 pytestmark = pytest.mark.no_engine
@@ -18,7 +18,7 @@ GENERATION = ("--generation-bytes", "1MiB")
 
 def run(*words):
     try:
-        return subprocess.run(words, capture_output=True, text=True, timeout=60)
+        return subprocess.run(words, capture_output=True, text=True, timeout=HANG_SECONDS)
     except FileNotFoundError as missing:
         return subprocess.CompletedProcess(words, 127, "", str(missing))
 

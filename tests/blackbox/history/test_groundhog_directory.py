@@ -58,4 +58,4 @@ def test_a_locked_log_is_refused(make_server):
     write_log(server)
     with open(server.data / "log" / ".lock", "wb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        assert "stop Groundhog first" in server.cli("serve", "--listen", "", check=1, timeout=20).stderr
+        assert "stop Groundhog first" in server.cli("serve", "--listen", "", check=1).stderr

@@ -15,6 +15,7 @@ import sys
 import pytest
 from conftest import ROOT, batch, event, tallyman, verify
 from tracer import parse, wrapper
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 
@@ -354,7 +355,7 @@ def journal(tmp_path_factory):
 
 
 def script(path, *args):
-    return subprocess.run([sys.executable, SCRIPT, path, *args], capture_output=True, text=True, timeout=60)
+    return subprocess.run([sys.executable, SCRIPT, path, *args], capture_output=True, text=True, timeout=HANG_SECONDS)
 
 
 @pytest.fixture

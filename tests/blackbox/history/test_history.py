@@ -12,6 +12,7 @@ import uuid
 
 import pytest
 from conftest import SCRATCH, Server, batch, event, replay_all, tallyman, verify
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 
@@ -733,7 +734,7 @@ def test_second_server_on_the_same_directory_is_told(server, make_server):
     second = make_server(start=False)
     second.log_path = server.data.parent / "second.log"
     second.start(wait=False)
-    assert second.process.wait(20) == 1
+    assert second.process.wait(HANG_SECONDS) == 1
     second.process = None
     assert "another process is using" in second.log
     assert server.append(batch("still")).status == 200
@@ -742,13 +743,13 @@ def test_second_server_on_the_same_directory_is_told(server, make_server):
 def test_taken_port_is_told(server, make_server):
     second = make_server(name="other", start=False, port=server.port)
     second.start(wait=False)
-    assert second.process.wait(20) == 1
+    assert second.process.wait(HANG_SECONDS) == 1
     second.process = None
     assert "already in use" in second.log
 
 
 def test_without_a_token_only_loopback_is_listened_on(workdir):
-    result = tallyman("serve", "--data", str(workdir / "d"), "--listen", "0.0.0.0:0", timeout=20)
+    result = tallyman("serve", "--data", str(workdir / "d"), "--listen", "0.0.0.0:0")
     assert result.returncode == 2
     assert "token" in result.stderr
 
@@ -757,7 +758,7 @@ def test_without_a_token_only_loopback_is_listened_on(workdir):
 def test_clean_stop_leaves_no_padding_and_no_spare(server, signal_number):
     server.append(batch("b"))
     server.process.send_signal(signal_number)
-    assert server.process.wait(20) == 0
+    assert server.process.wait(HANG_SECONDS) == 0
     server.process = None
     journal = server.data / "journal"
     assert sorted(p.name for p in journal.iterdir()) == ["manifest.jsonl", "pending", "segments", "tail.ndjson"]
@@ -788,7 +789,7 @@ def test_verify_beside_a_running_server_under_load(make_server):
         while len(reports) < 15 or (len(sent) <= 50 and not done.done()):
             reports.append(verify(server.data))
         stop.set()
-        done.result(30)
+        done.result(HANG_SECONDS)
     assert all(r["ok"] for r in reports), reports
     assert [r["events_checked"] for r in reports] == sorted(r["events_checked"] for r in reports)
     assert len(sent) > 50

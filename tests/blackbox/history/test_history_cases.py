@@ -8,6 +8,7 @@ import threading
 
 import pytest
 from conftest import batch, event, replay_all, tallyman, verify
+from waiting import HANG_SECONDS
 from world import wait_ready
 
 pytestmark = pytest.mark.no_engine
@@ -232,9 +233,9 @@ def test_L32_a_reader_never_sees_a_later_event_before_an_earlier_one(make_server
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         readers = [pool.submit(read, r) for r in range(3)]
         for writer in [pool.submit(write, w) for w in range(5)]:
-            writer.result(60)
+            writer.result(HANG_SECONDS)
         stop.set()
-        seen = [r.result(60) for r in readers]
+        seen = [r.result(HANG_SECONDS) for r in readers]
     everything = [e["event_id"] for e in replay_all(server)]
     assert len(everything) == 5 * 150 * 2
     for ids in seen:

@@ -15,7 +15,7 @@ import time
 import pytest
 from conftest import batch, event, replay_all, verify
 from test_history import shared  # noqa: F401 (a fixture)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -175,7 +175,7 @@ def test_nothing_overtakes_a_request_that_is_with_a_worker(server):
                 assert status == 200, (SEED, i, body)
                 frontier = body["snapshot_through_event_id"]
                 assert not committed or (frontier is not None and frontier >= committed[-1]), (SEED, i)
-        done.result(10)
+        done.result(HANG_SECONDS)
     assert committed == sorted(set(committed)), SEED
     assert [e["event_id"] for e in replay_all(server, 50)] == committed
 
@@ -215,7 +215,7 @@ def test_groups_close_at_their_size(make_server):
             sizes = [3_000_000 if i == 7 else 62_000 for i in range(each)]
             done = pool.submit(wire.send, *[post(batch(f"{c}-{i}", large(i, n))) for i, n in enumerate(sizes)])
             answers = [wire.json() for _ in sizes]
-            done.result(20)
+            done.result(HANG_SECONDS)
             return answers
 
     with concurrent.futures.ThreadPoolExecutor(conns) as pool:
@@ -272,7 +272,7 @@ def test_reads_race_with_appends_and_rotation(make_server):
         jobs = [pool.submit(write, w) for w in range(3)] + [pool.submit(read, r) for r in range(4)]
         jobs.append(pool.submit(streams, 0))
         for job in jobs:
-            job.result(60)
+            job.result(HANG_SECONDS)
 
     everything = replay_all(server)
     place = {e["event_id"]: i for i, e in enumerate(everything)}

@@ -27,7 +27,7 @@ import pytest
 from conftest import ROOT, event, verify
 from ledger import History, Ledger, Sent, Wire, retry_unknown
 from live_files import live_copy
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED
 
 pytestmark = [pytest.mark.no_engine, pytest.mark.no_asan]
@@ -72,7 +72,7 @@ class Load:
     def end(self):
         self.stop.set()
         for thread in self.threads:
-            thread.join(60)
+            thread.join(HANG_SECONDS)
             assert not thread.is_alive(), "a client hangs"
         if self.failures:
             raise self.failures[0]
@@ -80,7 +80,7 @@ class Load:
     def watch(self, _index, _rng):
         """Remembers heads that were shown."""
         while not self.stop.is_set():
-            self.snapshots.append(self.server.get("/v1/events?limit=1", timeout=20).json["snapshot"])
+            self.snapshots.append(self.server.get("/v1/events?limit=1").json["snapshot"])
             time.sleep(0.01)
 
     def client(self, index, rng):

@@ -5,7 +5,7 @@ import signal
 import pytest
 from cluster_kit import Instance
 from patroni_kit import Patroni, send_signal
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.no_engine]
 
@@ -66,7 +66,7 @@ def test_a_restart_of_patroni_keeps_the_synchronous_replicas(postgres, instance)
     primary, names = postgres.primary, postgres.sql("SHOW synchronous_standby_names")
     assert names.startswith("2 (")
     postgres.processes[primary].kill()
-    postgres.processes[primary].wait(30)
+    postgres.processes[primary].wait(HANG_SECONDS)
     log = postgres.root / f"{primary}.log"
     log.write_text("")
     postgres.start(primary)

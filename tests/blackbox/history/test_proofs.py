@@ -12,7 +12,7 @@ import subprocess
 import pytest
 from conftest import ROOT, batch, event, replay_all, tallyman, verify
 from proof_kit import Auditor, fill, root_of
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 SMALL = ("--generation-bytes", "256KiB", "--no-deliver")
@@ -271,9 +271,10 @@ def test_a_signed_receipt_is_not_a_checkpoint(auditor):
 
 @pytest.mark.integration
 def test_go_and_sigstore_accept_our_proofs_and_refuse_altered_ones(auditor):
-    subprocess.run([ROOT / "scripts/npm-install", "build/proofs", "tests/proofs"], check=True, timeout=300)
+    subprocess.run([ROOT / "scripts/npm-install", "build/proofs", "tests/proofs"], check=True, timeout=HANG_SECONDS)
     program = ROOT / "build/proofs/check-proof"
-    subprocess.run(["go", "build", "-o", program, ROOT / "examples/check-proof/main.go"], check=True, timeout=300, env={
+    build = ["go", "build", "-o", program, ROOT / "examples/check-proof/main.go"]
+    subprocess.run(build, check=True, timeout=HANG_SECONDS, env={
         **os.environ, "GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "GOCACHE": str(ROOT / "build/proofs/cache")})
 
     def go_accepts(*contents):
@@ -290,7 +291,7 @@ def test_go_and_sigstore_accept_our_proofs_and_refuse_altered_ones(auditor):
     expected = [True] * len(good) + [False] * len(bad)
     assert [go_accepts(proof) for proof in good + bad] == expected
     sigstore = ["node", ROOT / "build/proofs/verify.mjs", auditor.vkey, *map(auditor.save, good + bad)]
-    assert json.loads(subprocess.check_output(sigstore, timeout=120)) == expected
+    assert json.loads(subprocess.check_output(sigstore, timeout=HANG_SECONDS)) == expected
     for old, size in [(1, 2), (256, 257), (512, 1500), *[(chance.randrange(1, size), size) for size in sizes]]:
         text, checkpoint = auditor.get(f"/v1/consistency?old={old}&size={size}"), auditor.checkpoint(old)
         assert go_accepts(text, checkpoint) and not go_accepts(flip(text, 15), checkpoint)

@@ -55,7 +55,7 @@ def test_closing_a_damaged_tail_does_not_give_it_valid_checksums(make_server):
     append(server, 0, 40000)
     change_last_amount(server.data / "journal" / "tail.ndjson")
     append(server, 1, 40000)
-    wait_for(lambda: journal_status(server)["damaged"], "the damage to be found", 30)
+    wait_for(lambda: journal_status(server)["damaged"], "the damage to be found")
     assert_replay_reports_damage(server)
 
 

@@ -14,7 +14,7 @@ import pytest
 from conftest import BINARY, batch, event, replay_all, tallyman, verify
 from test_history import empty, running  # noqa: F401 (a fixture)
 from tracer import Attached
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -584,7 +584,7 @@ def on_terminal(server, source, typed):
                                stderr=subprocess.PIPE, start_new_session=True)
     os.close(slave)
     os.write(master, typed)
-    out, err = process.communicate(timeout=60)
+    out, err = process.communicate(timeout=HANG_SECONDS)
     os.close(master)
     return process.returncode, out, err.decode()
 

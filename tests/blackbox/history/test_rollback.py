@@ -7,7 +7,7 @@ import pytest
 from conftest import BINARY, replay_all, tallyman
 from follower import Follower
 from proof_kit import Auditor, fill
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 SMALL = ("--generation-bytes", "64KiB", "--no-deliver")
@@ -106,7 +106,7 @@ def test_consumers_learn_that_their_cursor_is_gone(make_server, workdir):
             server.start()
             assert server.get(f"/v1/events?after={ids[7]}").headers["tallyman-cursor"] == "unknown"
             fill(server, 3, "new")
-            assert follow.wait(60) == 1 and f"has no event {ids[7]}" in follow.stderr.read()
+            assert follow.wait(HANG_SECONDS) == 1 and f"has no event {ids[7]}" in follow.stderr.read()
         finally:
             follow.kill()
     assert printed.read_text().count("\n") == 8

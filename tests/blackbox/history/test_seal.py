@@ -19,7 +19,7 @@ from follower import Follower
 from ledger import GENESIS, History, Ledger, retry_unknown
 from test_kill import Load, start_again
 from tracer import Attached
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED, SMALL, wait_ready
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -114,10 +114,10 @@ def test_seal_under_load(make_server, workdir):
     presser.start()
     try:
         time.sleep(2 if SANITIZED else 1.5)
-        wait_for(lambda: load.failures or max(sealed, default=0) > 3, "four sealed generations", 120)
+        wait_for(lambda: load.failures or max(sealed, default=0) > 3, "four sealed generations")
     finally:
         load.end()
-        presser.join(60)
+        presser.join(HANG_SECONDS)
     assert not load.failures, load.failures
     assert wait_sealed(server)["failure"] == ""
     assert sealed[-1] > 3, sealed
@@ -140,7 +140,7 @@ def test_seal_under_load(make_server, workdir):
     assert report["ok"] and report["chain_head"] == history.head and report["remnants"] == report["orphans"] == [], report
     # And to a stranger's program.
     result = subprocess.run([sys.executable, str(ROOT / "examples" / "verify.py"), str(journal(server.data))], capture_output=True,
-                            text=True, timeout=120)
+                            text=True, timeout=HANG_SECONDS)
     assert result.returncode == 0 and history.head in result.stdout, (result.stdout, result.stderr)
     server.start()
     retry_unknown(server, ledger, history)
@@ -164,7 +164,7 @@ def one_round(server, ledger, history, rng, number, report):
     finally:
         stop.set()
         load.end()
-        presser.join(60)
+        presser.join(HANG_SECONDS)
     committed = (journal(server.data) / "manifest.jsonl").read_bytes().count(b"\n") - 1
     report["in the middle"] += len(segments(server.data)) > committed
     judged = verify(server.data)
@@ -285,15 +285,15 @@ def test_followers_see_one_history(make_server):
     sealed under them."""
     server = make_server(*SMALL)
     fill(server, 0, 30)
-    quick = Follower(server, timeout=60).until_caught_up()
-    slow = Follower(server, sse=True, rcvbuf=4096, timeout=60)  # in the middle of its snapshot
+    quick = Follower(server).until_caught_up()
+    slow = Follower(server, sse=True, rcvbuf=4096)  # in the middle of its snapshot
     for n in range(4):
         seal(server)
         fill(server, 100 * (n + 1), 15)
         quick.until(lambda f, n=n: len(f.events) >= 4 * (30 + 15 * (n + 1)))
     assert wait_sealed(server)["failure"] == "" and pending(server.data) == []
     everything = [e["event_id"] for e in replay_all(server)]
-    late = Follower(server, after=everything[17], timeout=60)
+    late = Follower(server, after=everything[17])
     for follower, ids in ((quick, everything), (slow, everything), (late, everything[18:])):
         follower.until(lambda f, ids=ids: len(f.events) >= len(ids))
         assert follower.ids == ids and follower.end is None

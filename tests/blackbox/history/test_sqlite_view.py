@@ -8,7 +8,7 @@ import sys
 
 import pytest
 from conftest import ROOT, batch, event
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -52,8 +52,8 @@ def test_the_view_survives_kills(server, workdir, monkeypatch):
 
     run_past(server.append(batch("text", {**event(), "kind": "upserted", "payload": "Zoë"})).json["last_event_id"])
     assert query("SELECT 1 FROM records WHERE payload LIKE '%Zoë%'")
-    mistyped = subprocess.run([*command[:-1], "localhost:1"], capture_output=True, text=True, timeout=30)
+    mistyped = subprocess.run([*command[:-1], "localhost:1"], capture_output=True, text=True, timeout=HANG_SECONDS)
     assert mistyped.stderr.startswith("the URL must be")
 
     query("UPDATE cursor SET after = '018f0000-0000-7000-8000-000000000000'")
-    assert "rolled back" in subprocess.run(command, capture_output=True, text=True, timeout=30).stderr
+    assert "rolled back" in subprocess.run(command, capture_output=True, text=True, timeout=HANG_SECONDS).stderr

@@ -17,7 +17,7 @@ import pytest
 from conftest import batch, event, replay_all, verify
 from ledger import NDJSON, Wire
 from tracer import Attached, parse, wrapper
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SMALL, World, assert_not_done, wait_ready
 
 pytestmark = pytest.mark.no_engine
@@ -599,7 +599,7 @@ def start_under(world, *injects, paths=()):
     wait_for(ended_or_alive, lambda: server.log)
     code = server.process.poll()
     if code is not None:
-        server.process.wait(10)
+        server.process.wait(HANG_SECONDS)
         server.process = None
     return code, trace
 
@@ -716,7 +716,7 @@ def test_kill_at_each_call_of_a_clean_stop(world):
             with Attached(world.server, world.trace(), f"{call}:signal=SIGKILL:when={n}", calls="ftruncate,fsync,unlink,rename,"
                           "pwrite64,close"):
                 world.server.process.terminate()
-                code = world.server.process.wait(20)
+                code = world.server.process.wait(HANG_SECONDS)
             world.server.process = None
             assert code in (0, -9)
             if code == 0:
@@ -748,7 +748,7 @@ def test_kill_at_each_call_of_appends_and_rotations(world, call, most):
                 for _ in range(rng.randint(60, 90)):
                     world.ledger.append(world.server, world.new(rng.randint(1, 6), 700))
             except OSError:
-                world.server.process.wait(20)  # strace must see the end, too
+                world.server.process.wait(HANG_SECONDS)  # strace must see the end, too
         code = world.server.process.poll()
         assert code in (None, -9), world.server.log[-2000:]
         points += code == -9

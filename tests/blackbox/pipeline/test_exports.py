@@ -15,7 +15,7 @@ from conftest import SCRATCH, Server, tallyman, verify
 from export_client import ENV, Export, server_flags
 from mutation_client import TABLE, Client, edit_database
 from real_minio import S3Relay
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 
 @pytest.fixture(scope="module")
@@ -225,12 +225,12 @@ def test_a_window_continues_from_the_cursor_of_a_release(make_server, workdir, m
             f"parseDateTime64BestEffort('{export.settings['start']}'), repeat('x', 500000) FROM numbers(150)")
         uuids = export.sql(f"SELECT uuid FROM {TABLE}").split()
         export.create()
-        assert refused.wait(60)
+        assert refused.wait(HANG_SECONDS)
         export.server.stop()
         edit_database(export.server, "UPDATE export_runs SET last_uuid = substr(last_uuid, 1, 36)")
         export.server = make_server(*flags, "--query-table", after, env=ENV)
         if after == "on":
-            wait_for(lambda: "now sorted by time" in export.server.log, seconds=90)
+            wait_for(lambda: "now sorted by time" in export.server.log)
         relay.reset()
         export.resume()
         export.check_exported(uuids)
@@ -247,7 +247,7 @@ def test_each_event_is_exported_once_despite_bad_responses(external):
                   ("GET", "manifest", lambda _: (503, {}, b""))]:
         done = inject(external, *fault)
         uuids.append(external.capture())
-        assert done.wait(60)
+        assert done.wait(HANG_SECONDS)
         external.resume()
     external.check_exported(uuids)
 
@@ -279,13 +279,13 @@ def test_each_event_is_exported_once_when_each_process_is_killed(export):
 
         def kill_before_responding(request):
             request.forward()
-            captured.wait(60)
+            captured.wait(HANG_SECONDS)
             server.kill() if victim == "server" else kill_child(server, victim)
 
         done = inject(export, method, name, kill_before_responding)
         uuids += [event["uuid"] for event in export.capture_all([{"event": "e"}] * 50)]
         captured.set()
-        assert done.wait(90)
+        assert done.wait(HANG_SECONDS)
         if victim == "server":
             server.start()
     export.check_exported(uuids)
@@ -442,7 +442,7 @@ def test_windows_from_after_the_backup_are_reported_and_deleted(make_server, wor
         wait_for(lambda: "503" in delete("?reviewed=true").get("last_error", ""))
         assert exports_to_check() == unverified
         relay.reset()
-        copy.cli("project", "delete", export.name, "--reviewed", "--yes", "--wait", "90", check=0)
+        copy.cli("project", "delete", export.name, "--reviewed", "--yes", "--wait", str(HANG_SECONDS), check=0)
         assert export.bucket.keys() == []
         assert all(f"cannot list the objects of restored export {name}" in copy.log for name in broken)
         assert copy.stop() == 0 and verify(copy.data)["ok"]
@@ -463,7 +463,7 @@ def test_a_window_is_written_again_if_its_files_changed_during_a_pause(export):
     export.relay.intercept = refuse_manifests
     event = export.capture()
     export.create()
-    assert refused.wait(60)
+    assert refused.wait(HANG_SECONDS)
     export.call("pause-pipeline", f"{export.path}/pause", 200, {})
     export.bucket.put(uploaded()[0], b"replaced")
     export.relay.reset()
@@ -478,14 +478,14 @@ def test_a_window_is_written_again_if_an_event_is_erased_before_its_manifest(exp
         manifest = request.command == "PUT" and "manifest.json" in request.path
         if manifest and any("/part-" in key for key in export.bucket.keys()):
             refused.set()
-            reported.wait(60)  # A retry would discard the window before the erasure reports it.
+            reported.wait(HANG_SECONDS)  # A retry would discard the window before the erasure reports it.
             return 507, {}, b""
         return request.forward()
 
     export.relay.intercept = refuse_manifests_with_files
     _, kept = export.capture_all([{"event": "e", "distinct_id": user} for user in ("ann", "bob")])
     pipeline = export.create()["id"]
-    assert refused.wait(60)
+    assert refused.wait(HANG_SECONDS)
     report = json.loads(export.server.cli("person", "erase", export.name, "ann", "--yes", "--json", check=0).stdout)
     reported.set()
     assert {(row["place"], row["state"]) for row in report["places"] if pipeline in row["detail"]} == {

@@ -35,7 +35,7 @@ def wait_until_asleep(server, threads, meanwhile=lambda: None):
         time.sleep(1.2)
         return switches(server) == before
 
-    wait_for(asleep, seconds=45)
+    wait_for(asleep)
 
 
 def test_a_webhook_sleeps_until_its_source_has_a_record(start, receiver, workdir):  # noqa: F811

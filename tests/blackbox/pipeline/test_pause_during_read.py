@@ -7,7 +7,7 @@ from export_client import ENV, Export, server_flags
 from mutation_client import TABLE
 from real_minio import S3Relay
 from test_webhooks import Hook, receiving
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def test_an_export_reads_the_window_again(client, proxy):
     received = client.sql(f"SELECT formatDateTime(received_at, '%FT%TZ', 'UTC') FROM {TABLE}").strip()
     paused = pause_at(client, proxy, "AS before")
     client.create(start=received)
-    assert paused.wait(60)
+    assert paused.wait(HANG_SECONDS)
     client.resume()
     client.check_exported([key])
 
@@ -57,7 +57,7 @@ def test_a_webhook_reads_the_range_again(client, proxy):
         hook = Hook(client, receiver.url)
         paused = pause_at(client, proxy, "ORDER BY event_id, revision DESC")
         hook.do("replay", 202, after="0")
-        assert paused.wait(60)
+        assert paused.wait(HANG_SECONDS)
         hook.do("resume")
         wait_for(lambda: "replay" not in hook.show())
         assert [item["data"]["uuid"] for item in receiver.items] == [key]

@@ -19,7 +19,7 @@ import uuid
 import pytest
 from conftest import ROOT, batch, event, tallyman, verify
 from mutation_client import Client, edit_database
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -83,15 +83,15 @@ class Hook:
         return self.client.call("get-pipeline", self.path, 200)
 
     def wait(self, **expected):
-        wait_for(lambda: expected.items() <= self.show().items(), seconds=45)
+        wait_for(lambda: expected.items() <= self.show().items())
 
     def wait_for_error(self, text):
-        wait_for(lambda: text in (self.show()["error"] or ""), seconds=45)
+        wait_for(lambda: text in (self.show()["error"] or ""))
 
 
 def wait_for_metrics(server, **expected):
     lines = {f"tallyman_{name} {value}" for name, value in expected.items()}
-    wait_for(lambda: lines <= set(server.request("GET", "/metrics", unix=True).body.decode().splitlines()), seconds=45)
+    wait_for(lambda: lines <= set(server.request("GET", "/metrics", unix=True).body.decode().splitlines()))
 
 
 @pytest.mark.no_engine
@@ -189,11 +189,11 @@ def test_history_and_files_are_sent_and_a_restore_needs_review(start, receiver, 
 @pytest.mark.no_engine
 def test_a_history_payload_that_is_erased_before_its_turn_is_not_sent(start, receiver):
     server, receiving_first, erased = start(), threading.Event(), threading.Event()
-    receiver.respond = lambda items: (receiving_first.set(), erased.wait(90), 204)[-1]
+    receiver.respond = lambda items: (receiving_first.set(), erased.wait(HANG_SECONDS), 204)[-1]
     hook = Hook(Client(server), receiver.url, source="history", batch_max=1)
     second = server.append(batch("b", event(1), event(2))).json["last_event_id"]
     try:
-        assert receiving_first.wait(90)
+        assert receiving_first.wait(HANG_SECONDS)
         server.cli("erase", second, "--yes", check=0)
     finally:
         erased.set()
@@ -260,7 +260,7 @@ def test_every_event_arrives_under_one_id_despite_kills_lost_responses_and_outag
     receiver.respond = respond
     hook = Hook(client, receiver.url, batch_max=10)
     sent = client.capture_all([{"event": "before"}] * 45)
-    assert killed.wait(60)
+    assert killed.wait(HANG_SECONDS)
     server.start()
     sent += client.capture_all([{"event": "after"}] * 45)
     hook.wait(delivered=90)
@@ -354,7 +354,7 @@ def test_an_empty_filter_with_whitespace_sends_everything(start, receiver):
     client = Client(start())
     client.call("create-pipeline", "pipelines", 201, f'{{"url": "{receiver.url}", "names": [\n ]}}'.encode())
     uuid = client.capture()
-    assert wait_for(lambda: receiver.items, seconds=45)[0]["data"]["uuid"] == uuid
+    assert wait_for(lambda: receiver.items)[0]["data"]["uuid"] == uuid
 
 
 @pytest.mark.integration
@@ -525,7 +525,7 @@ def test_a_replay_sends_only_the_current_revisions(start, receiver):
     client.server.settle()
     hook = Hook(client, receiver.url)
     hook.do("replay", 202)
-    wait_for(lambda: "replay" not in hook.show(), seconds=45)
+    wait_for(lambda: "replay" not in hook.show())
     assert [(item["data"]["uuid"], item["data"]["event"]) for item in receiver.items] == [
         (corrected, "corrected"), (kept, "original")]
 
@@ -576,7 +576,7 @@ def test_background_work_waits_for_a_starting_engine_without_a_warning(start, re
         time.sleep(2.5)  # pipelines start at the server's first tick
     finally:
         os.kill(engine, signal.SIGCONT)
-    wait_for(lambda: "replay" not in hook.show(), seconds=45)
+    wait_for(lambda: "replay" not in hook.show())
     server.settle()
     assert doomed.request("DELETE", f"/api/v1/projects/{doomed.name}").status == 204
     warned = {line.split()[2] for line in server.log.splitlines() if " warn " in line and "engine.sock" in line}

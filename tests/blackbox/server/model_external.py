@@ -1,5 +1,4 @@
 """The model test's runs with an external ClickHouse: on a cluster, and on shards."""
-import functools
 import itertools
 import shutil
 import uuid
@@ -12,7 +11,7 @@ from mutation_client import TABLE
 from person_client import Persons
 from real_shards import RealShards
 from released_tables import add_released_tables
-from shard_site import BUILD_SECONDS, remove_old_parts_soon, retry_now
+from shard_site import remove_old_parts_soon, retry_now
 from stored_text import holders
 from waiting import wait_for
 from wrong_clock import restart_with_clock
@@ -104,7 +103,6 @@ class ShardRun(Run):
             self.move_to_shards(make_server("--query-table", "off"))
             server = make_server(*([*common, *self.unsorted] if self.unsorted else self.flags), *self.shards.flags,
                                  env=env)
-            server.settle = functools.partial(server.settle, seconds=BUILD_SECONDS)  # Any wait can meet a migration.
             server.cli("sinks", "resume", check=0)
             return server
 

@@ -9,7 +9,7 @@ from model_census import if_available, stored
 from model_project import USERS
 from mutation_client import TABLE, Client
 from person_client import event
-from shard_site import BUILD_SECONDS, Site
+from shard_site import Site
 from waiting import wait_for
 from wrong_clock import restart_with_clock
 
@@ -245,7 +245,7 @@ class Mistakes:
             return state == "ready" and self.event_tables() == {"events_v2"} or state == "off" or any(
                 "detached" in problem["detail"] for problem in problems(self.server))
 
-        wait_for(decided, lambda: problems(self.server), BUILD_SECONDS)
+        wait_for(decided, lambda: problems(self.server))
 
     def attach_part(self):
         if self.detached:

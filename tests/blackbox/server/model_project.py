@@ -8,7 +8,6 @@ import re
 from export_client import Export, now
 from person_client import Persons
 from session_checks import STORED, check_against_events
-from shard_site import BUILD_SECONDS
 from test_webhooks import Hook, receiving
 from waiting import wait_for
 
@@ -128,7 +127,7 @@ class Project(Export, Persons):
                 decided.add(key)
             return all(erasure["state"] == "done" for erasure in erasures)
 
-        wait_for(finished, seconds=BUILD_SECONDS)
+        wait_for(finished)
 
     def start_archive(self, start):
         """Returns a client of a second export, with daily windows and a bucket of its own."""
@@ -141,7 +140,7 @@ class Project(Export, Persons):
         assert self.call("set-event-retention", "event-retention", 200, {"days": days})["events"] == expiring
 
     def wait_for_retention(self):
-        wait_for(lambda: self.request("GET", "event-retention").json["state"] != "deleting", seconds=BUILD_SECONDS)
+        wait_for(lambda: self.request("GET", "event-retention").json["state"] != "deleting")
 
     def check_keys(self):
         server = self.server.over_tcp() if self.run.is_cluster else self.server

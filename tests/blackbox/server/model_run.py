@@ -26,9 +26,9 @@ from mutation_client import TABLE, edit_database
 from person_client import Persons
 from real_minio import S3Relay
 from released_tables import add_released_tables
-from shard_site import BUILD_SECONDS, run_verify
+from shard_site import run_verify
 from stored_text import holders
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 CANARY = "not-erased-" * 20  # Any compression hides it from a plain search.
 # The tables that a run starts from, by the remainder of its seed divided by three.
@@ -47,7 +47,7 @@ class Run(Mistakes):
         held = self.rng.choice([[], ["--webhook-held-bytes-max", "0"]])
         self.layout = seed % 3 if seed % 3 in self.layouts else TIME_ORDER
         self.unsorted = [] if self.layout == TIME_ORDER else ["--query-table", "off"]
-        self.server = make_server(*server_flags(workdir), *held, "--query-time-ms", "60s", *self.unsorted,
+        self.server = make_server(*server_flags(workdir), *held, *self.unsorted,
                                   env=ENV | EAGER)
         self.contract, self.relay = Contract(self.server), stack.enter_context(S3Relay(minio))
         self.relay.intercept = lambda request: None if "bucket" in self.down else request.forward()
@@ -182,7 +182,7 @@ class Run(Mistakes):
         for job in jobs:
             path = f"user-erasures/{job['erasure_id']}"
             with explained(lambda: project.request("GET", path).json):
-                wait_for(lambda: self.is_erased(project.request("GET", path).json), seconds=300)
+                wait_for(lambda: self.is_erased(project.request("GET", path).json))
         self.decide(functools.partial(project.remove_user, user, project.events_of(user)))
         if physical:
             self.decide(lambda: self.removed.update(markers))
@@ -251,7 +251,7 @@ class Run(Mistakes):
         if not self.clickhouse_servers() and any(project.misdated for project in self.projects):
             for project in self.projects:
                 project.wait_for_retention()
-            wait_for(lambda: run_verify(self.server).returncode == 0, seconds=BUILD_SECONDS)
+            wait_for(lambda: run_verify(self.server).returncode == 0)
 
     def verify_query_table(self, exit_code=0):
         """A failure shows both tables, and whether the difference lasts."""
@@ -283,7 +283,7 @@ class Run(Mistakes):
                                     "AND event = 'old'")
             return not left and project.call("get-event-retention", "event-retention", 200)["state"] == "active"
 
-        wait_for(finished, seconds=BUILD_SECONDS)
+        wait_for(finished)
         self.server.cli("event-retention", "clear", project.name, check=0)
         project.model.retention = 0
 
@@ -329,8 +329,8 @@ class Run(Mistakes):
         # In an external ClickHouse, rows from before the project's creation could be another server's.
         predated = self.clickhouse_servers() and any(name in ("old", "behind") for _, name, *_ in project.versions)
         review = ["--reviewed"] if project.needs_review or predated else []
-        self.server.cli("project", "delete", project.name, *review, "--yes", "--wait", str(BUILD_SECONDS),
-                        timeout=BUILD_SECONDS + 10, check=0)
+        self.server.cli("project", "delete", project.name, *review, "--yes", "--wait", str(HANG_SECONDS),
+                        check=0)
         assert project.bucket.keys() == []
         project.optional.update(key for key, *_ in project.versions)
         self.forget_keys(project)
@@ -491,7 +491,7 @@ class Run(Mistakes):
             self.server.settle()
 
         def resend():
-            assert "lacks 3 of the events" in self.server.cli("wait", "--timeout", "110", check=1).stderr
+            assert "lacks 3 of the events" in self.server.cli("wait", "--timeout", str(HANG_SECONDS), check=1).stderr
             project.send(*events, *events)
             project.resent.update(event["uuid"] for event in events)
             self.census.check(wait=True)
@@ -509,7 +509,8 @@ class Run(Mistakes):
         deliver()
         snapshot.put_back()
         resend()
-        assert "lost events" in self.server.cli("wait", "--timeout", "110", check=1).stderr  # now only the correction
+        assert "lost events" in self.server.cli("wait", "--timeout", str(HANG_SECONDS),
+                                                check=1).stderr  # now only the correction
         assert project.rewrite(reassigned, revision, *content)
 
     def check(self):

@@ -23,7 +23,7 @@ from conftest import BINARY, batch, event, tallyman, verify
 from fake_clickhouse import FakeClickHouse
 from ledger import History, Ledger, Sent
 from tracer import parse, wrapper
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -35,7 +35,7 @@ def backup(server_or_data, place, code=0, under=(), **kw):
     """The JSON that the command prints."""
     data = getattr(server_or_data, "data", server_or_data)
     result = subprocess.run([*under, BINARY, "backup", str(place), "--data", str(data), "--json", *kw.pop("args", ())],
-                            capture_output=True, text=True, timeout=120, stdin=subprocess.DEVNULL,
+                            capture_output=True, text=True, timeout=HANG_SECONDS, stdin=subprocess.DEVNULL,
                             env={**os.environ, **(traced() if under else {})}, **kw)
     assert result.returncode == code, (result.returncode, result.stdout, result.stderr)
     return json.loads(result.stdout) if code in (0, 4) else result.stderr
@@ -122,7 +122,7 @@ class World:
     def calm(self):
         self.stop.set()
         for thread in self.threads:
-            thread.join(60)
+            thread.join(HANG_SECONDS)
             assert not thread.is_alive()
         assert not self.errors, self.errors
 
@@ -140,7 +140,7 @@ def world(make_server, workdir):
     yield w
     w.stop.set()
     for thread in w.threads:
-        thread.join(60)
+        thread.join(HANG_SECONDS)
 
 
 def check_journal(world, server, batches, position):
@@ -452,7 +452,7 @@ def test_L53_a_killed_backup_leaves_the_last_one_and_is_taken_up_again(filled, w
         filled.append()
         name, when = kill.split(":")
         run = subprocess.run([*under(workdir / f"trace.{i}", f"{name}:signal=KILL:{when}"), BINARY, "backup", str(place),
-                              "--data", str(filled.server.data)], capture_output=True, timeout=60, env={**os.environ, **traced()})
+                              "--data", str(filled.server.data)], capture_output=True, timeout=HANG_SECONDS, env={**os.environ, **traced()})
         assert run.returncode == -signal.SIGKILL, (kill, run)
         number = json.loads((place / "backup.json").read_text())["number"]
         assert number in (last["number"], last["number"] + 1), kill
@@ -476,7 +476,7 @@ def test_a_failing_disk_is_told_and_the_last_backup_stays(filled, workdir, injec
     filled.append()
     was = (place / "backup.json").read_bytes()
     result = subprocess.run([*under(workdir / "trace", inject), BINARY, "backup", str(place), "--data", str(filled.server.data)],
-                            capture_output=True, text=True, timeout=60, env={**os.environ, **traced()})
+                            capture_output=True, text=True, timeout=HANG_SECONDS, env={**os.environ, **traced()})
     assert result.returncode in (1, 3) and words in result.stderr, (result.returncode, result.stderr)
     assert result.stdout == "" and result.stderr.startswith("tallyman backup: "), result
     assert (place / "backup.json").read_bytes() == was
@@ -533,7 +533,7 @@ def test_every_file_and_directory_is_synced_before_a_restore_ends(filled, workdi
     place, data, trace = workdir / "backup", workdir / "target", workdir / "trace"
     backup(filled.server, place)
     done = subprocess.run([*wrapper(trace, calls=CALLS + ",fdatasync", text=300), BINARY, "restore", str(place), "--data", str(data)],
-                          capture_output=True, timeout=60, env={**os.environ, **traced()})
+                          capture_output=True, timeout=HANG_SECONDS, env={**os.environ, **traced()})
     assert done.returncode == 0, done
     calls = parse(trace)
     commit, = (call for call in calls if call.name == "unlink" and call.args.endswith('/restoring"'))
@@ -589,7 +589,7 @@ def test_L53_a_backup_that_was_changed_or_cut_is_refused_with_its_files_name(fil
         words = restore(other, data, code=3)
         assert name in words, (what, words)
         if data.exists():  # it was found while it was copied
-            served = tallyman("serve", "--data", str(data), "--listen", "", timeout=30)
+            served = tallyman("serve", "--data", str(data), "--listen", "")
             assert served.returncode == 1 and "interrupted restore" in served.stderr, (what, served.stderr)
     upload = next(p for p in (tree_of(place) / "uploads").iterdir() if p.suffix == "" and p.stat().st_size == 200000)
     flip(upload)
@@ -648,10 +648,10 @@ def test_L53_an_interrupted_restore_is_no_data_directory_and_is_repeated(filled,
     backup(filled.server, place)
     for i, kill in enumerate(("fsync:signal=KILL:when=2", "fsync:signal=KILL:when=6", "rename:signal=KILL:when=1")):
         run = subprocess.run([*under(workdir / f"trace.{i}", kill), BINARY, "restore", str(place), "--data", str(data)],
-                             capture_output=True, timeout=60, env={**os.environ, **traced()})
+                             capture_output=True, timeout=HANG_SECONDS, env={**os.environ, **traced()})
         assert run.returncode == -signal.SIGKILL, run
         for verb in (["serve", "--listen", ""], ["deliver"], ["sinks", "show"], ["backup", str(workdir / "no")], ["seal"], ["reindex"]):
-            refused = tallyman(*verb, "--data", str(data), timeout=30)
+            refused = tallyman(*verb, "--data", str(data))
             assert refused.returncode == 1 and "interrupted restore" in refused.stderr, (verb, refused)
     filled.append()
     backup(filled.server, workdir / "newer")

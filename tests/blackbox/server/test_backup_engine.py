@@ -10,14 +10,14 @@ import pytest
 from capture_world import Capture, Far
 from conftest import BINARY, tallyman
 from live_files import live_paths
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 
 
 def backup(server, place, code=0):
     result = subprocess.run([BINARY, "backup", str(place), "--data", str(server.data), "--json"], capture_output=True, text=True,
-                            timeout=120, stdin=subprocess.DEVNULL)
+                            timeout=HANG_SECONDS, stdin=subprocess.DEVNULL)
     assert result.returncode == code, (result.stdout, result.stderr)
     return json.loads(result.stdout), result.stderr
 
@@ -54,7 +54,7 @@ def test_delivered_events_come_back_although_the_engine_merged_and_took_more_mea
         second, _ = backup(w.server, place)
     finally:
         stop.set()
-        thread.join(60)
+        thread.join(HANG_SECONDS)
     assert not failed, failed
     assert first["engine"] == second["engine"] == "copied" and words == ""
     assert live_paths(w.server.data / "engine" / "data" / "shadow", "*.bin") == [], "something stays frozen"

@@ -16,7 +16,7 @@ from conftest import BINARY, batch, event, free_port, replay_all, tallyman
 from erasure_kit import holders, personal
 from real_minio import S3Relay, chosen_store
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 DAY_MS = 86_400_000
@@ -415,7 +415,7 @@ def test_a_backup_waits_for_a_server_that_holds_the_lock(server, remote):
     with subprocess.Popen([BINARY, "backup", *remote.args(), "--data", server.data]) as process:
         wait_for((server.data / "offsite/copy/backup.json.tmp").exists)
         hidden.rename(socket)
-        assert process.wait(60) == 0
+        assert process.wait(HANG_SECONDS) == 0
     assert problems(server) == set()
 
 
@@ -562,7 +562,7 @@ def test_a_kill_at_every_request_leaves_restorable_backups(server, remote, minio
             relay.intercept = kill_after
             process = subprocess.Popen([BINARY, "backup", *remote.args(), "--data", server.data, *options])
             started.set()
-            code = process.wait(120)
+            code = process.wait(HANG_SECONDS)
             relay.reset()
             assert remote.restore()[1] in (events, events + 1)
             remote.verify("--number", remote.numbers()[0])

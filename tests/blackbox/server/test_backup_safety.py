@@ -13,7 +13,7 @@ from artifact_world import ENV, Artifacts
 from capture_world import traced
 from conftest import BINARY, batch, tallyman
 from tracer import wrapper
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 
 def run(*args, code=0):
@@ -184,7 +184,7 @@ def test_a_killed_run_leaves_every_retained_backup_usable(server, place, workdir
         assert len(list(place.glob("tree-*"))) == 2
         strace = wrapper(workdir / "trace", f"{call}:signal=KILL:when={nth}", calls=call)
         killed = subprocess.run([*strace, BINARY, "backup", place, "--data", server.data], capture_output=True,
-                                timeout=60, env={**os.environ, **traced()}, check=False)
+                                timeout=HANG_SECONDS, env={**os.environ, **traced()}, check=False)
         assert killed.returncode == -signal.SIGKILL
         assert len(results(place)) >= 2
 

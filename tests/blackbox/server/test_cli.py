@@ -16,7 +16,7 @@ import time
 import pytest
 
 from fake_server import Cut, Drip, Fake, Hang, Journal, Reply, Reset, error, event_id
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -30,7 +30,7 @@ def clean_environment(extra=None):
     return {**kept, **(extra or {})}
 
 
-def run(*args, input=b"", env=None, cwd=None, timeout=60, **more):
+def run(*args, input=b"", env=None, cwd=None, timeout=HANG_SECONDS, **more):
     return subprocess.run([TALLYMAN, *map(str, args)], input=input, env=clean_environment(env), cwd=cwd,
                           capture_output=True, timeout=timeout, **more)
 
@@ -135,7 +135,7 @@ def test_general_help_names_every_verb():
     (["serve", "--config", "/nonexistent.json"], b"/nonexistent.json"),
 ])
 def test_usage_mistakes_are_exit_2(args, words):
-    done = subprocess.run([TALLYMAN, *args], env=clean_environment(), capture_output=True, timeout=20)
+    done = subprocess.run([TALLYMAN, *args], env=clean_environment(), capture_output=True, timeout=HANG_SECONDS)
     assert done.returncode == 2, done.stderr
     assert words in done.stderr
     assert done.stdout == b""
@@ -339,7 +339,7 @@ def test_append_memory_is_bounded(tmp_path):
         process.stdin.close()
         words = process.stderr.read()
         process.stderr.close()
-        assert process.wait(60) == 0, words
+        assert process.wait(HANG_SECONDS) == 0, words
         for request in fake.requests:
             assert len(request.body) <= 24 << 20
 
@@ -525,7 +525,7 @@ def test_append_server_restarts_in_between(tmp_path):
     assert process.poll() is None
     with Fake(journal, tmp_path):
         assert b"p@1" in process.stdout.readline()
-        assert process.wait(20) == 0
+        assert process.wait(HANG_SECONDS) == 0
     process.stdout.close()
     process.stderr.close()
 
@@ -592,7 +592,7 @@ def test_token_is_not_in_argv_while_running(tmp_path):
         assert process.poll() is None
         assert secret.encode() not in pathlib.Path(f"/proc/{process.pid}/cmdline").read_bytes()
         process.kill()
-        process.communicate(timeout=10)
+        process.communicate(timeout=HANG_SECONDS)
 
 
 def test_token_follows_no_redirect_and_no_proxy():
@@ -757,7 +757,7 @@ def test_replay_waits_for_a_slow_reader(tmp_path):
         process = subprocess.Popen([TALLYMAN, "replay", *fake.options, "--timeout", "1"], stdout=subprocess.PIPE,
                                    stderr=subprocess.PIPE, env=clean_environment())
         time.sleep(2.5)
-        shown, words = process.communicate(timeout=20)
+        shown, words = process.communicate(timeout=HANG_SECONDS)
     assert (process.returncode, words) == (0, b"")
     assert shown == body
 
@@ -913,7 +913,7 @@ def test_full_output_is_noticed(tmp_path, verb):
         extra = {"append": ["--source", "s", "--prefix", "p", "-"]}.get(verb, [])
         with open("/dev/full", "wb") as full:
             done = subprocess.run([TALLYMAN, verb, *(fake.options if verb != "version" else []), *extra], stdout=full,
-                                  stderr=subprocess.PIPE, input=lines([event(0)]), env=clean_environment(), timeout=30)
+                                  stderr=subprocess.PIPE, input=lines([event(0)]), env=clean_environment(), timeout=HANG_SECONDS)
     assert done.returncode == 1
     assert b"cannot write to standard output: No space left on device" in done.stderr
 
@@ -929,7 +929,7 @@ def test_a_reader_that_leaves_ends_it_quietly(tmp_path, ignored):
         os.close(write)
         os.read(read, 10)
         os.close(read)
-        _, words = process.communicate(timeout=20)
+        _, words = process.communicate(timeout=HANG_SECONDS)
     assert process.returncode == (141 if ignored else -signal.SIGPIPE)
     assert words == b""
 
@@ -938,7 +938,7 @@ def test_closed_standard_descriptors(tmp_path):
     """What is opened later must not become standard output."""
     with Fake(Log(2), tmp_path) as fake:
         command = f'"$0" replay {" ".join(fake.options)} >&-'
-        done = subprocess.run(["sh", "-c", command, TALLYMAN], env=clean_environment(), capture_output=True, timeout=20)
+        done = subprocess.run(["sh", "-c", command, TALLYMAN], env=clean_environment(), capture_output=True, timeout=HANG_SECONDS)
         assert done.returncode == 1
         assert b"cannot write to standard output: Bad file descriptor" in done.stderr
         assert len(fake.requests) == 1
@@ -952,10 +952,10 @@ def on_terminal(command, stdout_too=True, stdout=None):
     os.close(slave)
     shown = b""
     with contextlib.suppress(OSError):  # EIO once the command has ended
-        while select.select([master], [], [], 30)[0] and (got := os.read(master, 65536)):
+        while select.select([master], [], [], HANG_SECONDS)[0] and (got := os.read(master, 65536)):
             shown += got
     os.close(master)
-    return process.wait(10), shown
+    return process.wait(HANG_SECONDS), shown
 
 
 def test_streams_table_on_a_terminal(tmp_path):

@@ -10,7 +10,7 @@ OTHER_USER = 54321
 
 
 def start_failure(server):
-    return server.cli("serve", "--listen", "", check=1, timeout=20).stderr
+    return server.cli("serve", "--listen", "", check=1).stderr
 
 
 @pytest.mark.no_engine

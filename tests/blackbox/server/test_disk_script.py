@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from conftest import BINARY, ROOT
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -16,7 +16,7 @@ SCRIPT = ROOT / "examples" / "test-disk"
 
 
 def script(*words, **kw):
-    return subprocess.run([str(SCRIPT), *map(str, words)], capture_output=True, text=True, timeout=120, stdin=subprocess.DEVNULL,
+    return subprocess.run([str(SCRIPT), *map(str, words)], capture_output=True, text=True, timeout=HANG_SECONDS, stdin=subprocess.DEVNULL,
                           env={**os.environ, "TALLYMAN": BINARY}, **kw)
 
 
@@ -45,7 +45,7 @@ def test_receipts_that_hold_and_receipts_that_do_not(make_server, workdir):
     sending.start()
     wait_for(lambda: kept.exists() and kept.read_text().count("\n") >= 100, "100 receipts")
     server.kill()
-    sending.join(60)
+    sending.join(HANG_SECONDS)
     assert not sending.is_alive()
     server.start()
     done = script("check", kept, "--data", server.data)

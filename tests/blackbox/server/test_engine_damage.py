@@ -12,7 +12,7 @@ from mutation_client import TABLE, Client, edit_database
 from person_client import Persons, event
 from stored_text import holders
 from test_backup_offsite import Remote
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 LOST = "engine_events_lost"
@@ -34,7 +34,7 @@ class Site(Persons):
 
     def wait(self):
         """Waits for everything but lost events."""
-        response = self.server.cli("wait", "--timeout", "90")
+        response = self.server.cli("wait", "--timeout", str(HANG_SECONDS))
         if response.returncode != 0:
             assert "cannot wait for lost events" in response.stderr and LOST in self.problems()
 
@@ -377,7 +377,7 @@ def test_a_project_is_recovered_and_erased_in_pages(make_server, workdir, query_
     site.expect(ann=1100, bob=7899)
     site.erase("ann")
     site.expect(bob=7899)
-    site.server.cli("person", "erase", site.name, "bob", "--yes", timeout=600, check=0)
+    site.server.cli("person", "erase", site.name, "bob", "--yes", check=0)
     site.expect()
 
 

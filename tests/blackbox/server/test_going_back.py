@@ -17,7 +17,7 @@ from person_client import Persons, event, identify
 from session_checks import ask, stored_events
 from stored_text import holders
 from test_backup_offsite import DAY_MS, Remote, append, problems, run
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 ANN, EVE = "ann-7d41c09e", "eve-52b8e6f3"  # Ann has a person, and Eve has only events
@@ -42,7 +42,7 @@ class Shop(Persons):
         self.server.settle()
 
     def start(self, *flags, name="data"):
-        self.server = self.other.server = self.make_server(*flags, "--query-time-ms", "60s", name=name, env=EAGER)
+        self.server = self.other.server = self.make_server(*flags, name=name, env=EAGER)
 
     def move_to(self, clickhouse):
         """Deliveries are paused afterwards."""
@@ -116,7 +116,7 @@ def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, 
             wait_for(lambda: "waiting for the off-site backup" in log.read_text())
         finally:
             os.close(lock)
-        assert repeated.wait(60) == 0 and "recovered 0 events" in log.read_text()
+        assert repeated.wait(HANG_SECONDS) == 0 and "recovered 0 events" in log.read_text()
     assert shop.users() == ["bob", "bob", "newer"] and shop.users(shop.other.name) == ["bob"]
     assert shop.reported() == 3
     assert "no such events" in shop.recover("--until", "2001-01-01", code=1)

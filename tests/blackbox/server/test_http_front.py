@@ -22,13 +22,13 @@ import time
 import pytest
 
 from smuggling_cases import CASES, GET, HOST, POST, SMUGGLED
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))))
 SEED = int(os.environ.get("SEED", "0")) or random.SystemRandom().randrange(1, 1 << 32)
-PATIENCE = 20.0
+PATIENCE = 20.0  # on a socket: shorter than the server's own timeouts, which would close it too
 SANITIZED = False  # set with the flags of the build: sanitizers keep freed memory, and shadows of all memory
 
 
@@ -86,7 +86,7 @@ class Probe:
         if self.process.poll() is None:
             self.process.terminate()
         try:
-            out, err = self.process.communicate(timeout=PATIENCE)
+            out, err = self.process.communicate(timeout=HANG_SECONDS)
         except subprocess.TimeoutExpired:
             self.process.kill()
             out, err = self.process.communicate()
@@ -107,7 +107,7 @@ class Probe:
         return json.loads(self.ask(b"GET /stats HTTP/1.1\r\n" + HOST + b"Connection: close\r\n\r\n").body)
 
     def wait_stats(self, check, what):
-        return wait_for(lambda: check(stats := self.stats()) and stats, lambda: f"{what}: {self.stats()}", PATIENCE)
+        return wait_for(lambda: check(stats := self.stats()) and stats, lambda: f"{what}: {self.stats()}")
 
     def memory_kib(self):
         with open(f"/proc/{self.process.pid}/status", encoding="ascii") as file:
@@ -882,7 +882,7 @@ def test_work_queue_is_bounded(probe_binary):
 # ---- listeners ----
 
 def run(binary, *args):
-    return subprocess.run([binary] + list(args), capture_output=True, timeout=PATIENCE, check=False)
+    return subprocess.run([binary] + list(args), capture_output=True, timeout=HANG_SECONDS, check=False)
 
 
 def test_taken_port(probe, probe_binary):
@@ -914,7 +914,7 @@ def test_any_address_with_a_token(probe_binary):
         assert process.stdout.readline().startswith(b"port ")
         assert process.stdout.readline().startswith(b"port ")
         process.terminate()
-        assert process.wait(PATIENCE) == 0
+        assert process.wait(HANG_SECONDS) == 0
 
 
 def test_unix_socket_modes_and_leftovers(probe_binary, tmp_path):
@@ -984,7 +984,7 @@ def test_many_connections(probe_binary):
         assert all(client.answer().status == 200 for client in clients)
         for client in clients:
             client.socket.close()
-        wait_for(lambda: probe.ask(request("GET /open")).status != 503, "a free connection", PATIENCE)
+        wait_for(lambda: probe.ask(request("GET /open")).status != 503, "a free connection")
 
 
 def test_crowds_of_refused_connections(probe_binary):
@@ -1148,7 +1148,7 @@ def test_an_idle_client_does_not_delay_the_end(probe_binary):
         begun = time.monotonic()
         probe.process.send_signal(signal.SIGTERM)
         assert idle.at_end()  # and our side stays open
-        assert probe.process.wait(30) == 0
+        assert probe.process.wait(HANG_SECONDS) == 0
         assert time.monotonic() - begun < 1.9, "it lingers"
         idle.socket.close()
 
@@ -1160,7 +1160,7 @@ def test_grace_has_an_end(probe_binary):
         time.sleep(0.1)
         start = time.monotonic()
         probe.process.terminate()
-        assert probe.process.wait(PATIENCE) == 0
+        assert probe.process.wait(HANG_SECONDS) == 0
         assert 0.3 < time.monotonic() - start < 4
         client.socket.close()
 
@@ -1174,7 +1174,7 @@ def test_second_signal_ends_the_grace(probe_binary):
         time.sleep(0.3)
         assert probe.process.poll() is None
         probe.process.send_signal(signal.SIGINT)
-        assert probe.process.wait(PATIENCE) == 0
+        assert probe.process.wait(HANG_SECONDS) == 0
         client.socket.close()
 
 
@@ -1184,7 +1184,7 @@ def test_jobs_finish_during_the_end(probe_binary):
         client.send(request("POST /worker?ms=900&then=1", body=b"x"))
         time.sleep(0.1)
         probe.process.terminate()
-        assert probe.process.wait(PATIENCE) == 0  # the probe aborts when a job is left behind
+        assert probe.process.wait(HANG_SECONDS) == 0  # the probe aborts when a job is left behind
         client.socket.close()
 
 

@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 from conftest import BINARY, ROOT
+from waiting import HANG_SECONDS
 
 pytestmark = [pytest.mark.no_engine, pytest.mark.no_asan]
 
 
 def run(*command, cwd=ROOT, **env):
-    return subprocess.run(command, cwd=cwd, env={**os.environ, **env}, capture_output=True, text=True, timeout=120)
+    return subprocess.run(command, cwd=cwd, env={**os.environ, **env}, capture_output=True, text=True,
+                          timeout=HANG_SECONDS)
 
 
 def installer(action, prefix, build=Path(BINARY).parent):

@@ -10,7 +10,7 @@ from mutation_client import Client
 from test_backup_offsite import Remote
 from test_disk_reserve import events, free_bytes, problems, send, status
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 DISK_MIB = 160
 MIB = 1 << 20
@@ -109,7 +109,7 @@ def test_copies_and_uploads_stop_before_capture(start, small_disk, workdir, conf
     site.assert_captures()
 
     (site.disk / "filler").unlink()
-    site.cli("artifact", id, "--wait", 60)
+    site.cli("artifact", id, "--wait", str(HANG_SECONDS))
     site.cli("backup", site.disk / "backup")
 
 

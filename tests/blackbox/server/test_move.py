@@ -75,7 +75,7 @@ class Traffic:
 
     def wait_for_more(self):
         before = {send: len(acknowledged) for send, acknowledged in self.ledger.items()}
-        wait_for(lambda: all(len(self.ledger[send]) >= count + 5 for send, count in before.items()), seconds=60)
+        wait_for(lambda: all(len(self.ledger[send]) >= count + 5 for send, count in before.items()))
 
 
 def test_a_planned_move_keeps_everything_that_was_acknowledged(make_server, minio, workdir):
@@ -95,8 +95,7 @@ def test_a_planned_move_keeps_everything_that_was_acknowledged(make_server, mini
         senders = [pool.submit(traffic.run, send) for send in traffic.ledger]
         try:
             traffic.wait_for_more()
-            wait_for(lambda: server.metric("tallyman_queue_events") < len(traffic.ledger[traffic.capture]) - 1,
-                     seconds=60)
+            wait_for(lambda: server.metric("tallyman_queue_events") < len(traffic.ledger[traffic.capture]) - 1)
             remote.backup(server.data)  # the last scheduled one
             wait_for(lambda: any(server.data.glob("proofs/*.json")), "a file that only the destination has")
             traffic.wait_for_more()

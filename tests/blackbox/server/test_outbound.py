@@ -67,7 +67,7 @@ def test_private_authority_and_proxy(make_server, workdir, proxy, variable, tunn
         object_id = deliver_one(server, workdir, b"content")
         world.drained()
         world.check()
-        wait_for(lambda: delivery(server, object_id).get("state") == "verified", "verification", 30)
+        wait_for(lambda: delivery(server, object_id).get("state") == "verified", "verification")
         assert proxy.requests == {url.replace("https://", "CONNECT ") for url in urls if tunnel}
         command = "streams", "--url", secured(server.url)
         assert tallyman(*command, env={**os.environ, **env}).returncode == 0

@@ -6,6 +6,7 @@ import sys
 import ports
 import pytest
 from conftest import ROOT
+from waiting import HANG_SECONDS
 
 
 def test_no_port_is_returned_twice():
@@ -17,7 +18,7 @@ def test_another_process_skips_a_reserved_block():
     first = ports.free_port() // ports.BLOCK * ports.BLOCK
     script = f"import ports; print(list(ports.reserve([{first}])))"
     assert subprocess.check_output([sys.executable, "-Bc", script], cwd=ROOT / "tests/blackbox/support",
-                                   text=True, timeout=60) == "[]\n"
+                                   text=True, timeout=HANG_SECONDS) == "[]\n"
 
 
 @pytest.mark.integration

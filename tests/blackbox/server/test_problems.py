@@ -11,7 +11,7 @@ import pytest
 from conftest import BINARY, ROOT, tallyman
 from mutation_client import Client, edit_database
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 
 def problems(server, path="/api/v1/status", key=None):
@@ -24,7 +24,7 @@ def on_a_terminal(server, *arguments):
     master, slave = pty.openpty()
     with open(master, "rb", buffering=0) as screen:
         done = subprocess.run([BINARY, "status", "--data", server.data, *arguments], stdout=slave,
-                              stderr=subprocess.PIPE, timeout=60)
+                              stderr=subprocess.PIPE, timeout=HANG_SECONDS)
         os.write(slave, b"\0")
         os.close(slave)
         shown = b""
@@ -101,7 +101,7 @@ def test_stored_conditions_are_found_after_a_restart(server):
     server.stop()
     edit_database(server, "INSERT INTO person_rebuilds SELECT id, 0, 0 FROM projects")
     server.start()
-    wait_for(lambda: "person_rebuild_unfinished" in server.log, seconds=20)
+    wait_for(lambda: "person_rebuild_unfinished" in server.log)
     assert set(problems(server)) == {("person_rebuild_unfinished", shop.name), ("deliveries_paused", "")}
     assert 'moving "house"?' in on_a_terminal(server)
 

@@ -11,7 +11,7 @@ import pytest
 from artifact_raw import usual
 from conftest import batch, event, free_port
 from service_manager import ServiceManager
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 without_engine = pytest.mark.no_engine
 postgres = cluster_kit.postgres
@@ -98,7 +98,7 @@ def test_a_stopping_server_responds_on_every_accepted_connection(service):
     for client, sent in clients:
         client.sendall(beacon[sent:])
     assert [status_of(client) for client, _ in clients] == [200] * 4
-    assert server.process.wait(30) == 0
+    assert server.process.wait(HANG_SECONDS) == 0
     service.start()
     assert status_of(later) == 200
     wait_for(lambda: server.metric("tallyman_queue_events") == 6)
@@ -138,7 +138,7 @@ def test_slow_clients_do_not_hold_up_the_stop(service, workdir):
         assert send(f"GET {target}").recv(12) == b"HTTP/1.1 200"
     service.send()
     service.begin_stop()
-    assert server.process.wait(20) == 0
+    assert server.process.wait(20) == 0  # before any of those requests times out
     assert [status_of(query), status_of(upload)] == [503] * 2
 
 
@@ -161,7 +161,7 @@ def test_an_occupied_port_is_reported_and_leaves_the_old_one_open(service):
     waiting = service.send(beacon)
     with socket.create_server(("127.0.0.1", 0)) as occupied:
         port, server.port = server.port, occupied.getsockname()[1]
-        assert service.launch(server.command(), server.env).wait(60) == 1
+        assert service.launch(server.command(), server.env).wait(HANG_SECONDS) == 1
     while not (state := service.notifications.recv(4096)).startswith(b"STATUS="):
         assert b"FDSTORE" not in state
     assert b"already in use" in state
@@ -221,4 +221,4 @@ def test_variables_meant_for_another_process_are_ignored(make_server, workdir):
 @pytest.mark.parametrize("count", ["1", "many", "65"])
 def test_a_wrong_count_of_descriptors_is_refused(make_server, count):
     server = make_server(start=False, wrapper=["sh", "-c", f'LISTEN_PID=$$ LISTEN_FDS={count} exec "$@"', "sh"])
-    assert server.start(wait=False).process.wait(60) == 2 and "LISTEN_FDS" in server.log
+    assert server.start(wait=False).process.wait(HANG_SECONDS) == 2 and "LISTEN_FDS" in server.log

@@ -33,8 +33,7 @@ def commands(server, workdir):
 
 
 def wait_for_engine(server, project):
-    wait_for(lambda: server.cli("query", "SELECT count() FROM events", "--project", project).returncode == 0,
-             seconds=60)
+    wait_for(lambda: server.cli("query", "SELECT count() FROM events", "--project", project).returncode == 0)
 
 
 @pytest.mark.no_asan

@@ -14,7 +14,7 @@ from capture_world import children, is_alive
 from conftest import BINARY, batch, event, verify
 from live_files import live_paths
 from tracer import Attached, parse, wrapper
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED, wait_ready
 
 pytestmark = pytest.mark.integration
@@ -168,7 +168,7 @@ def test_clickhouse_of_ones_own_is_reached(make_server):
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
-        listener.settimeout(60)
+        listener.settimeout(HANG_SECONDS)
         make_server("--clickhouse-url", f"http://127.0.0.1:{listener.getsockname()[1]}", env=ENV)
         connection, _ = listener.accept()
         connection.close()
@@ -211,7 +211,7 @@ def test_the_server_fails_without_its_spawner(ready):
     assert b"serve" not in command_line(spawner)
     assert ready.append(batch("b")).status == 200
     os.kill(spawner, signal.SIGKILL)
-    assert ready.process.wait(60) == 1
+    assert ready.process.wait(HANG_SECONDS) == 1
     assert "tallyman-spawn has ended" in ready.log and "tallyman deliver: stopped" in ready.log
     assert not is_alive(deliver) and not is_alive(spawner)
     ready.start()
@@ -222,7 +222,7 @@ def test_the_server_fails_without_its_spawner(ready):
 def test_a_spawner_that_hangs_is_killed(ready):
     os.kill(spawner_pid(ready), signal.SIGSTOP)
     os.kill(deliver_pid(ready), signal.SIGKILL)
-    assert ready.process.wait(90) == 1
+    assert ready.process.wait(HANG_SECONDS) == 1
     assert "tallyman-spawn does not respond" in ready.log
 
 
@@ -240,7 +240,7 @@ def test_cores_are_written_as_before(make_server, workdir):
     folder.mkdir()
     server = make_server(env=ENV, wrapper=("sh", "-c", f'ulimit -c unlimited; cd {folder} && exec "$@"', "sh"))
     server.process.send_signal(signal.SIGABRT)
-    assert server.process.wait(60) == -signal.SIGABRT
+    assert server.process.wait(HANG_SECONDS) == -signal.SIGABRT
     server.process = None
     if "/" not in pattern and not pattern.startswith("|"):
         assert [p.name for p in folder.iterdir()], f"no core ({pattern})"

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import BINARY, ROOT, Answer, batch, free_port, tallyman
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 URL = "https://tally.example"
@@ -110,7 +110,7 @@ def test_links_and_modes_are_kept_whatever_the_umask(files):
     real.chmod(0o640)
     files.settings.symlink_to(real)
     subprocess.run([BINARY, "setup", "--public-url", URL, "--config", files.settings.name, "--proxy-config",
-                    files.proxy.name], cwd=files.folder, umask=0o077, check=True, timeout=60)
+                    files.proxy.name], cwd=files.folder, umask=0o077, check=True, timeout=HANG_SECONDS)
     assert files.settings.is_symlink() and files.effective()["token_file"] == str(files.token)
     assert [path.stat().st_mode & 0o777 for path in (real, files.proxy)] == [0o640, 0o644]
 
@@ -184,7 +184,7 @@ def caddy(files, port):
 def nginx(files, port):
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
                     "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-out", files.certificate,
-                    "-keyout", files.key], check=True, capture_output=True, timeout=60)
+                    "-keyout", files.key], check=True, capture_output=True, timeout=HANG_SECONDS)
     files.setup("--proxy", "nginx", *files.own_certificate, url=f"https://localhost:{port}")
     site = re.sub(r"listen (.*\n).*listen .*\n", r"listen 127.0.0.1:\1", files.proxy.read_text())
     temp = "".join(f"{name}_temp_path {name};\n" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
@@ -263,7 +263,7 @@ def curl(public, path, *options):
     """The HTTP version and the status of the response."""
     return subprocess.check_output(["curl", "-sS4", "--noproxy", "*", "--cacert", public.authority, "-o", os.devnull,
                                     "-w", "%{http_version} %{http_code}", public.url + path, *options],
-                                   text=True, timeout=90)
+                                   text=True, timeout=HANG_SECONDS)
 
 
 @pytest.mark.integration

@@ -14,7 +14,7 @@ from conftest import ROOT, free_port
 from mutation_client import edit_database
 from person_client import Persons, event
 from test_webhooks import Hook, start  # noqa: F401
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from wrong_clock import restart_with_clock
 
 ROWS = 2100  # more than any slice handles
@@ -84,7 +84,7 @@ def most_steps(path):
 def test_no_statement_of_a_slice_grows_with_the_data(start, workdir, monkeypatch):  # noqa: F811
     library = workdir / "count_steps.so"
     subprocess.run(["cc", "-D_GNU_SOURCE", "-shared", "-fPIC", "-o", library,
-                    ROOT / "tests/blackbox/support/count_steps.c", "-lsqlite3"], check=True, timeout=120)
+                    ROOT / "tests/blackbox/support/count_steps.c", "-lsqlite3"], check=True, timeout=HANG_SECONDS)
     monkeypatch.setenv("LD_PRELOAD", f"{library} {os.environ.get('LD_PRELOAD', '')}")
     for name, rows in ("small", ROWS), ("large", 10 * ROWS):
         run_every_job(start(name=name, env={"STEPS_FILE": str(workdir / f"{name}.steps")}), rows)

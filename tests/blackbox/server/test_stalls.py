@@ -10,7 +10,7 @@ import pytest
 from conftest import BINARY, batch, event, verify
 from mutation_client import Client
 from tracer import Attached
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -21,7 +21,7 @@ def server(make_server):
 
 
 def send(stack, server, path, body):
-    connection = stack.enter_context(contextlib.closing(server.connection(unix=True, timeout=90)))
+    connection = stack.enter_context(contextlib.closing(server.connection(unix=True)))
     connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
     return connection
 
@@ -64,7 +64,7 @@ def test_a_reader_that_holds_the_wal(server, ending):
 def test_a_sync_that_blocks_the_event_loop(server, workdir, store, path, body):
     with hung_syncs(server, workdir), contextlib.ExitStack() as stack:
         send(stack, server, path, body)
-        wait_for(lambda: f"{store}: A store has work" in server.log, lambda: server.log, 30)
+        wait_for(lambda: f"{store}: A store has work" in server.log, lambda: server.log)
         server.process.send_signal(signal.SIGTERM)
         wait_for(lambda: "exiting without a clean shutdown" in server.log)
         wait_for(lambda: len(os.listdir(f"/proc/{server.process.pid}/task")) <= 2)
@@ -82,7 +82,7 @@ def test_an_upload_whose_sync_hangs(server, workdir):
             command = [BINARY, "put", "scans", workdir / "file", "--data", server.data]
             put = stack.enter_context(subprocess.Popen(command))
             await_stall(server, "uploads")
-        assert put.wait(60) == 0
+        assert put.wait(HANG_SECONDS) == 0
     wait_for(lambda: server.get("/readyz").status == 200)
 
 

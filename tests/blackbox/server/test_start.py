@@ -9,6 +9,7 @@ import socket
 import pytest
 from conftest import batch, event, replay_all, tallyman, verify
 from ledger import NDJSON
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 
@@ -19,7 +20,7 @@ def refused(server, code=1):
     """Starts; it must end by itself. The last line of its log."""
     server.log_path.unlink(missing_ok=True)
     server.start(wait=False)
-    assert server.process.wait(20) == code, server.log
+    assert server.process.wait(HANG_SECONDS) == code, server.log
     server.process = None
     return server.log.strip().splitlines()[-1]
 
@@ -218,7 +219,7 @@ def test_a_socket_that_nobody_answers_is_replaced(stopped):
 
 @pytest.mark.parametrize("listen", ["nonsense", "127.0.0.1", "127.0.0.1:70000", "127.0.0.1:", ":80", "[::1:80"])
 def test_addresses_that_are_none(workdir, listen):
-    done = tallyman("serve", "--data", str(workdir / "d"), "--listen", listen, timeout=20)
+    done = tallyman("serve", "--data", str(workdir / "d"), "--listen", listen)
     assert done.returncode == 2, done.stderr
     assert listen in done.stderr
 
@@ -228,17 +229,17 @@ def test_stop_signals_stop_cleanly(make_server, number):
     server = make_server()
     server.append(batch("b"))
     server.process.send_signal(number)
-    assert server.process.wait(20) == 0
+    assert server.process.wait(HANG_SECONDS) == 0
     server.process = None
     report = verify(server.data)
     assert report["ok"] and report["remnants"] == [] and report["events_checked"] == 1
 
 
 def test_readonly_checks_touch_nothing(workdir):
-    done = tallyman("serve", "--data", str(workdir / "none"), "--check-config", timeout=20)
+    done = tallyman("serve", "--data", str(workdir / "none"), "--check-config")
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
-    assert tallyman("serve", "--data", str(workdir / "none"), "--print-config", timeout=20).returncode == 0
-    assert tallyman("verify", "--data", str(workdir / "none"), timeout=20).returncode == 1
+    assert tallyman("serve", "--data", str(workdir / "none"), "--print-config").returncode == 0
+    assert tallyman("verify", "--data", str(workdir / "none")).returncode == 1
     assert not (workdir / "none").exists()
 
 
@@ -247,7 +248,7 @@ def test_the_example_configuration_is_good(workdir):
     example = pathlib.Path(__file__).parents[3] / "examples" / "tallyman.json"
     (token := workdir / "token").touch(0o600)
     token.write_text("t" * 40)
-    done = tallyman("serve", "--config", str(example), "--token-file", str(token), "--print-config", timeout=20)
+    done = tallyman("serve", "--config", str(example), "--token-file", str(token), "--print-config")
     assert done.returncode == 0, done.stderr
     assert re.search(r"\bmin_free_bytes\b.*(100GiB|107374182400)", done.stdout), done.stdout
     assert "https://tally.example" in done.stdout

@@ -8,6 +8,7 @@ import subprocess
 import threading
 
 from conftest import ROOT
+from waiting import HANG_SECONDS
 
 PROGRAMS = ROOT / "build/access"
 
@@ -43,9 +44,9 @@ def node():
     """Installs the packages, and returns the path of Node.js 22."""
     with open(ROOT / "build/access.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        subprocess.run([ROOT / "scripts/npm-install", PROGRAMS, "tests/access"], check=True, timeout=600)
+        subprocess.run([ROOT / "scripts/npm-install", PROGRAMS, "tests/access"], check=True, timeout=HANG_SECONDS)
     return subprocess.check_output([ROOT / "scripts/conda-install", "node22", "nodejs=22"], text=True,
-                                   timeout=600).strip() + "/node"
+                                   timeout=HANG_SECONDS).strip() + "/node"
 
 
 @contextlib.contextmanager

@@ -9,7 +9,7 @@ import threading
 
 from artifact_world import Artifacts, File
 from live_files import live_contents
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 # Looks for what is visible come 20 ms apart at first, later a second: parts of the patience for answers.
 ENV = {"TALLYMAN_ENGINE": "off", "TALLYMAN_DELIVERY_BACKOFF_MS": "100", "TALLYMAN_ARCHIVE_ANSWER_MS": "3000",
@@ -108,7 +108,7 @@ class ArchiveWorld(Artifacts):
 
     # ---- what becomes of it ----
 
-    def wait_state(self, file, *states, timeout=60):
+    def wait_state(self, file, *states, timeout=HANG_SECONDS):
         """Until it is in one of these; the delivery."""
         def there():
             delivery = self.delivery(file)

@@ -16,7 +16,7 @@ import threading
 from capture_world import is_alive
 from conftest import tallyman
 from live_files import live_paths
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 PROJECT = "files"
 ENV = {"TALLYMAN_ENGINE": "off", "TALLYMAN_DELIVERY_BACKOFF_MS": "100"}
@@ -131,7 +131,7 @@ class Artifacts:
 
     # ---- requests ----
 
-    def line(self, timeout=30):
+    def line(self, timeout=HANG_SECONDS):
         return self.server.connection(timeout=timeout)
 
     def ask(self, file, method, body=None, headers=None, line=None):
@@ -187,7 +187,7 @@ class Artifacts:
                         return pid
         return None
 
-    def wait_deliver(self, timeout=60):
+    def wait_deliver(self, timeout=HANG_SECONDS):
         """Until a delivery process has its signals and its watch; its id."""
         return wait_for(lambda: self.server.log.count("deliver: ready") > 0 and self.deliver_pid(), "a delivery process", timeout)
 
@@ -206,7 +206,7 @@ class Artifacts:
         assert answer.status == 200, (answer.status, answer.body)
         return answer.json["delivery"] or {}
 
-    def wait_verified(self, timeout=120):
+    def wait_verified(self, timeout=HANG_SECONDS):
         """Until all receipts are delivered and verified."""
         want = len(self.receipts())
         done = lambda: self.rows("SELECT count(*) FROM deliveries WHERE state = 'verified'") == [(want,)]

@@ -19,6 +19,8 @@ import sys
 import time
 import urllib.parse
 
+from waiting import HANG_SECONDS
+
 PIECE_BYTES = 32 * 1024
 ERROR_BODY_BYTES = 64 * 1024
 RECEIPT_KEYS = ["id", "issuer", "object_id", "checksum", "size_bytes", "accepted_at"]
@@ -144,7 +146,7 @@ class CannerClient:
     sleep(seconds) waits; before(method) is called before each request.
     """
 
-    def __init__(self, base, retry_delay=0.05, sleep=time.sleep, before=lambda method: None, timeout=60):
+    def __init__(self, base, retry_delay=0.05, sleep=time.sleep, before=lambda method: None, timeout=HANG_SECONDS):
         parts = urllib.parse.urlsplit(base)
         if parts.scheme not in ("http", "https") or not parts.netloc:
             raise ValueError("the base must be absolute")

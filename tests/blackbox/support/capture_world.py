@@ -19,13 +19,12 @@ import time
 import uuid as uuids
 
 from conftest import UnixConnection, verify
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED
 
 JSON = {"Content-Type": "application/json"}
 TABLE = "tallyman.events_v2"
 ROWS = f"SELECT project, uuid, event_id, revision, received_at, properties, raw, message_id FROM {TABLE}"
-ENGINE_WAIT_S = 60
 AWAY = (429, 503)  # may come again; whether anything was stored is told by a repeat
 
 
@@ -246,7 +245,7 @@ class Capture:
 
     # ---- sending ----
 
-    def connection(self, unix=False, timeout=30):
+    def connection(self, unix=False, timeout=HANG_SECONDS):
         if unix:
             return ShortUnix(self.server.socket_path, timeout)
         return http.client.HTTPConnection(self.server.host, self.server.port, timeout=timeout)
@@ -291,7 +290,7 @@ class Capture:
     def wait_connected(self):
         wait_for(lambda: self.status()["sink"]["connected"], what="delivery")
 
-    def wait_delivered(self, seconds=ENGINE_WAIT_S):
+    def wait_delivered(self, seconds=HANG_SECONDS):
         """Fails after `seconds` without progress, since a busy machine also leaves a larger backlog."""
         while pending := self.status()["queue"]["pending"]:
             wait_for(lambda: self.status()["queue"]["pending"] < pending, lambda: f"further delivery: {self.status()}", seconds)
@@ -383,7 +382,7 @@ class Queue:
         self.path = server.data / "tallyman.sqlite"
 
     def ask(self, sql, *values):
-        db = sqlite3.connect(f"file:{self.path}?mode=ro", uri=True, timeout=20)
+        db = sqlite3.connect(f"file:{self.path}?mode=ro", uri=True, timeout=HANG_SECONDS)
         try:
             return db.execute(sql, values).fetchall()
         finally:
@@ -414,7 +413,7 @@ class Far:
     def __init__(self, server):
         self.path = str(server.data / "engine" / "engine.sock")
 
-    def ask(self, sql, timeout=60):
+    def ask(self, sql, timeout=HANG_SECONDS):
         conn = ShortUnix(self.path, timeout)
         try:
             conn.request("POST", "/", body=sql.encode())
@@ -446,5 +445,5 @@ def is_alive(pid):
         return False
 
 
-def wait_gone(pid, seconds=15):
+def wait_gone(pid, seconds=HANG_SECONDS):
     wait_for(lambda: not is_alive(pid), f"the end of process {pid}", seconds)

@@ -6,6 +6,7 @@ import urllib.parse
 
 from fake_clickhouse import Error, FakeClickHouse, Insert
 from native_rows import native_rows
+from waiting import HANG_SECONDS
 
 
 class Relay(FakeClickHouse):
@@ -81,7 +82,7 @@ class OldVersion:
 
 
 def forward(backend, target, headers, body):
-    connection = http.client.HTTPConnection("127.0.0.1", backend.port, timeout=60)
+    connection = http.client.HTTPConnection("127.0.0.1", backend.port, timeout=HANG_SECONDS)
     try:
         connection.request("POST", target, body, headers)
         response = connection.getresponse()

@@ -17,7 +17,7 @@ import pytest
 from conftest import Server, batch, event, tallyman, verify
 from erasure_kit import decompress
 from real_postgres import Postgres
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 NEVER = "30min"  # a takeover timeout that no test reaches
 SOON = "1s"
@@ -27,7 +27,7 @@ SMALL = ("--generation-bytes", "256KiB")
 class Node(Server):
     """Reached through its Unix socket, so that restarts need no port."""
 
-    def connection(self, unix=True, timeout=30):
+    def connection(self, unix=True, timeout=HANG_SECONDS):
         return super().connection(True, timeout)
 
     @property
@@ -52,7 +52,7 @@ class Node(Server):
         return self.try_request("GET", "/readyz") is not None
 
     def fails_with(self, text):
-        assert self.process.wait(90) == 1, self.log
+        assert self.process.wait(HANG_SECONDS) == 1, self.log
         assert text in self.log.splitlines()[-1]
         self.process = None
 
@@ -89,7 +89,7 @@ class Instance:
         if not node.data.exists():
             node.give_key((self.workdir / "a/head.key").read_bytes())
         self.nodes.append(node)
-        return node.start(wait, timeout=90)
+        return node.start(wait)
 
     def first(self, *flags, **options):
         result = self.adopt()
@@ -215,7 +215,7 @@ class LateStatement:
 
     def deliver(self, *_):
         with self.upstream:
-            self.upstream.settimeout(90)
+            self.upstream.settimeout(HANG_SECONDS)
             self.upstream.sendall(self.message)
             assert self.upstream.recv(1000)
 

@@ -12,7 +12,7 @@ import subprocess
 import urllib.parse
 
 from conftest import Answer, UnixConnection
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 ENGINE = os.environ.get("ENGINE", str(ROOT / "build" / "tallyman-engine"))
@@ -38,7 +38,7 @@ class Engine:
     def command(self):
         return [*self.wrapper, ENGINE, "--data", str(self.data), "--library", LIBCHDB, *self.args]
 
-    def start(self, timeout=180, pass_fds=(), wait=True):
+    def start(self, timeout=HANG_SECONDS, pass_fds=(), wait=True):
         assert os.path.exists(LIBCHDB), f"{LIBCHDB} is missing: run scripts/engine, or name one with LIBCHDB"
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(self.command(), stdout=log, stderr=log, stdin=subprocess.DEVNULL,
@@ -53,7 +53,7 @@ class Engine:
         with contextlib.suppress(OSError):
             return self.request("GET", "/ping").status == 200
 
-    def stop(self, timeout=30):
+    def stop(self, timeout=HANG_SECONDS):
         """SIGTERM, and the exit code."""
         if self.process is None:
             return None
@@ -63,7 +63,7 @@ class Engine:
             return self.process.wait(timeout)
         except subprocess.TimeoutExpired:
             self.process.kill()
-            self.process.wait(10)
+            self.process.wait(HANG_SECONDS)
             raise AssertionError(f"the engine did not stop:\n{self.log}")
         finally:
             self.process = None
@@ -71,10 +71,10 @@ class Engine:
     def kill(self):
         """SIGKILL."""
         self.process.kill()
-        self.process.wait(10)
+        self.process.wait(HANG_SECONDS)
         self.process = None
 
-    def connection(self, port=None, timeout=60):
+    def connection(self, port=None, timeout=HANG_SECONDS):
         if port:
             return http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
         # The path through /proc is short, however long the directory's is.
@@ -86,7 +86,7 @@ class Engine:
         finally:
             os.close(directory)
 
-    def request(self, method, target, body=None, headers=None, port=None, timeout=60):
+    def request(self, method, target, body=None, headers=None, port=None, timeout=HANG_SECONDS):
         conn = self.connection(port, timeout)
         try:
             conn.request(method, target, body=body, headers=headers or {})

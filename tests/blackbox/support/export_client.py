@@ -10,7 +10,7 @@ import subprocess
 
 from conftest import ROOT, tallyman
 from mutation_client import Client
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 WAITS_FOR_LOSS = "may lack events"  # in a pipeline's error
 ENV = {"TALLYMAN_EXPORT_SHORT_WINDOWS": "1"}
@@ -31,7 +31,8 @@ def now(days=0):
 def parquet_reader():
     with open(ROOT / "build/parquet.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        subprocess.run([ROOT / "scripts/npm-install", "build/parquet", "tests/parquet"], check=True, timeout=300)
+        subprocess.run([ROOT / "scripts/npm-install", "build/parquet", "tests/parquet"], check=True,
+                       timeout=HANG_SECONDS)
     return ["node", ROOT / "build/parquet/read.mjs"]
 
 
@@ -57,7 +58,7 @@ class Export(Client):
 
     def wait_status(self, condition):
         try:
-            return wait_for(lambda: condition(status := self.show()) and status, seconds=60)
+            return wait_for(lambda: condition(status := self.show()) and status)
         except AssertionError as error:
             raise AssertionError(self.show()) from error
 

@@ -10,6 +10,8 @@ import socket
 import struct
 import threading
 
+from waiting import HANG_SECONDS
+
 
 class Request:
     def __init__(self, method, target, headers, body):
@@ -143,7 +145,7 @@ class Fake:
         self.requests.append(request)
         answer = self.handler(request)
         if isinstance(answer, Hang):
-            self.ended.wait(60)
+            self.ended.wait(HANG_SECONDS)
             return False
         if isinstance(answer, Reset):
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))

@@ -11,6 +11,7 @@ import socket
 import struct
 
 from fake_server import Fake, Reply, Request
+from waiting import HANG_SECONDS
 
 
 class Instead:
@@ -143,7 +144,7 @@ class FakeTus(Fake):
         if isinstance(fault, (Cut, Stall)):
             self.store(request, request.body)
             if isinstance(fault, Stall):
-                self.ended.wait(60)
+                self.ended.wait(HANG_SECONDS)
             elif fault.reset:
                 connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             return False

@@ -40,11 +40,11 @@ class FileDelivery(ArchiveWorld):
         return self.server.get(f"/api/v1/artifacts/{file.id}").json["local"]
 
     def wait_purged(self, file):
-        wait_for(lambda: self.local(file).get("purged_at"), seconds=60)
+        wait_for(lambda: self.local(file).get("purged_at"))
         assert not (self.data / "uploads" / file.id).exists()
 
     def wait_kept(self, file, cause):
-        wait_for(lambda: cause in self.local(file).get("purge_error", ""), seconds=60)
+        wait_for(lambda: cause in self.local(file).get("purge_error", ""))
         assert (self.data / "uploads" / file.id).read_bytes() == file.content
 
     def check_delivered(self, file, directory):

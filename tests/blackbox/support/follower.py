@@ -8,6 +8,8 @@ import socket
 import time
 import urllib.parse
 
+from waiting import HANG_SECONDS
+
 RECORDS = {
     "events": {"type", "phase", "events", "last_event_id", "next_after", "snapshot_through_event_id"},
     "caught_up": {"type", "next_after", "snapshot_through_event_id", "snapshot"},
@@ -18,7 +20,7 @@ OPTIONAL = {"last_event_id", "detail"}
 
 
 class Follower:
-    def __init__(self, server, sse=False, timeout=30, unix=False, last_event_id=None, rcvbuf=None, **query):
+    def __init__(self, server, sse=False, timeout=HANG_SECONDS, unix=False, last_event_id=None, rcvbuf=None, **query):
         self.sse = sse
         self.timeout = timeout
         self.after = query.get("after") or ""

@@ -20,7 +20,7 @@ from cluster_kit import NEVER, Node
 from conftest import SCRATCH, Server, free_port, tallyman
 from real_clickhouse import RealClickHouse
 from real_postgres import Postgres
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 plain = {name: getattr(Server, name) for name in ("start", "stop", "kill")}
 standbys, engines, compared = {}, {}, []
@@ -40,7 +40,7 @@ def clickhouse_flags(server):
     return ["--clickhouse-url", engines[server.data].url, *table]
 
 
-def start(server, wait=True, timeout=90):
+def start(server, wait=True, timeout=HANG_SECONDS):
     if isinstance(server, Node):
         return plain["start"](server, wait, timeout)
     release(server)
@@ -81,7 +81,7 @@ def release(server):
             os.unlink(server.data / "instance")
 
 
-def stop(server, timeout=30):
+def stop(server, timeout=HANG_SECONDS):
     if server in standbys and server.process.poll() is None:
         compare(server)
         standbys[server].kill()
@@ -95,7 +95,7 @@ def kill(server):
     release(server)
 
 
-def ask(far, sql, timeout=60):
+def ask(far, sql, timeout=HANG_SECONDS):
     return next(engine for data, engine in engines.items() if far.path.startswith(f"{data}/")).sql(sql) + "\n"
 
 

@@ -16,6 +16,8 @@ import socket
 import threading
 import time
 
+from waiting import HANG_SECONDS
+
 GENESIS = hashlib.sha256(b"groundhog/genesis/v1").digest()
 RECEIPT = {"status", "batch_digest", "events", "first_event_id", "last_event_id"}
 NDJSON = {"Accept": "application/x-ndjson"}
@@ -33,7 +35,7 @@ def sha(data):
 class Wire:
     """A keep-alive connection by hand: requests can be sent ahead of their answers, and nothing is ever sent twice."""
 
-    def __init__(self, server, timeout=30):
+    def __init__(self, server, timeout=HANG_SECONDS):
         self.sock = socket.create_connection((server.host, server.port), timeout)
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.host = f"{server.host}:{server.port}"
@@ -276,7 +278,7 @@ def retry_unknown(server, ledger, history):
 
 
 def pages(server, after):
-    answer = server.get("/v1/events?limit=10000" + (f"&after={after}" if after else ""), headers=NDJSON, timeout=60)
+    answer = server.get("/v1/events?limit=10000" + (f"&after={after}" if after else ""), headers=NDJSON)
     assert answer.status == 200, answer.body
     return answer.body.splitlines(keepends=True)
 

@@ -6,7 +6,7 @@ import os
 import pathlib
 import time
 
-PATIENCE = 90
+from waiting import HANG_SECONDS
 
 
 def scan(folder):
@@ -34,12 +34,12 @@ def snapshot(folder, deadline):
 
 def live_paths(folder, pattern="*"):
     """Like sorted(folder.rglob(pattern))."""
-    return sorted(path for path, _ in snapshot(folder, time.monotonic() + PATIENCE) if path.match(pattern))
+    return sorted(path for path, _ in snapshot(folder, time.monotonic() + HANG_SECONDS) if path.match(pattern))
 
 
 def live_contents(folder):
     """Yields the path and content of every file. One that is renamed or replaced meanwhile is read again."""
-    deadline, seen = time.monotonic() + PATIENCE, set()
+    deadline, seen = time.monotonic() + HANG_SECONDS, set()
     while unread := snapshot(folder, deadline) - seen:
         for path, inode in sorted(unread):
             try:

@@ -13,7 +13,7 @@ from typing import Any
 
 from tests.blackbox.support.ports import free_port
 from tests.blackbox.support.real_postgres import Postgres
-from tests.blackbox.support.waiting import wait_for
+from tests.blackbox.support.waiting import HANG_SECONDS, wait_for
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 ETCD = "etcd=3.4.16"
@@ -21,7 +21,7 @@ SERVERS = range(3)
 
 
 def call(port: int, path: str, body: object = None) -> Any:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)) as connection:
         connection.request("POST" if body else "GET", path, json.dumps(body) if body else None)
         return json.load(connection.getresponse())
 
@@ -53,9 +53,9 @@ class Patroni(Postgres):
     def __init__(self, shared_buffers: str = "16MB", wal_mib: int = 1, parent: str = "/var/tmp") -> None:
         if not shutil.which("patroni"):
             raise RuntimeError("Patroni's libraries are not installed; run scripts/setup patroni")
-        self.package = subprocess.check_output([ROOT / "scripts/patroni"], text=True, timeout=600).strip()
+        self.package = subprocess.check_output([ROOT / "scripts/patroni"], text=True, timeout=HANG_SECONDS).strip()
         install = [str(ROOT / "scripts/conda-install"), "etcd", ETCD]
-        self.etcd_program = subprocess.check_output(install, text=True, timeout=600).strip() + "/etcd"
+        self.etcd_program = subprocess.check_output(install, text=True, timeout=HANG_SECONDS).strip() + "/etcd"
         super().__init__(wal_mib=wal_mib, parent=parent)
         self.shared_buffers = shared_buffers
         self.options = "sslmode=disable"
@@ -70,7 +70,7 @@ class Patroni(Postgres):
         finally:
             if self.etcd:
                 self.etcd.kill()
-                self.etcd.wait(120)
+                self.etcd.wait(HANG_SECONDS)
             shutil.rmtree(self.root)
 
     def create(self) -> None:
@@ -140,7 +140,7 @@ class Patroni(Postgres):
 
     def patronictl(self, *args: str) -> str:
         command = [f"{self.root}/usr/bin/patronictl", "-c", f"{self.root}/config/1-example.yml", *args]
-        return subprocess.check_output(command, env=self.environment(0), text=True, timeout=180)
+        return subprocess.check_output(command, env=self.environment(0), text=True, timeout=HANG_SECONDS)
 
     def roles(self) -> tuple[int | None, set[int]]:
         """The leader, and the replicas that Patroni may promote."""
@@ -158,7 +158,7 @@ class Patroni(Postgres):
             return True
 
         try:
-            wait_for(healthy, "a primary with synchronous replicas", 180)
+            wait_for(healthy, "a primary with synchronous replicas")
         except AssertionError as error:
             raise AssertionError(f"{error}\n{self.logs()}") from None
 
@@ -192,7 +192,7 @@ class Patroni(Postgres):
             send_signal(postmaster, signal.SIGQUIT)
             send_signal([pid for pid in pids if pid not in postmaster], signal.SIGKILL)
             send_signal(postmaster, signal.SIGCONT)
-            self.processes.pop(n).wait(120)
+            self.processes.pop(n).wait(HANG_SECONDS)
             wait_for(lambda: all(map(has_exited, pids)), "PostgreSQL to exit")
 
     def expire_lease(self, n: int) -> None:

@@ -18,7 +18,7 @@ def root_of(events):
 
 def fill(server, count, prefix="b", step=1000):
     for at in range(0, count, step):
-        response = server.append(batch(f"{prefix}{at}", *map(event, range(at, min(at + step, count)))), timeout=120)
+        response = server.append(batch(f"{prefix}{at}", *map(event, range(at, min(at + step, count)))))
         assert response.status == 200, response.body
 
 

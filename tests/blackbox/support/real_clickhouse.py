@@ -19,6 +19,8 @@ import threading
 import time
 import urllib.parse
 
+from waiting import HANG_SECONDS
+
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 LIBCHDB = os.environ.get("LIBCHDB", str(ROOT / "build/engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"))
 TABLE = "tallyman.events_v2"
@@ -85,7 +87,7 @@ class RealClickHouse:
         with open(log_path, "ab") as log:
             self.process = subprocess.Popen([*pin, sys.executable, __file__, str(self.path), *ports],
                                             stdin=subprocess.PIPE, stdout=log, stderr=log, env=os.environ | self.env)
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + HANG_SECONDS
         while self.process.poll() is None and time.monotonic() < deadline:
             try:
                 self.sql("SELECT 1")
@@ -98,12 +100,12 @@ class RealClickHouse:
     def kill(self):
         """Ends the server with SIGKILL. `start` brings it back with its data."""
         self.process.kill()
-        self.process.wait(30)
+        self.process.wait(HANG_SECONDS)
         self.process.stdin.close()
 
     def sql(self, statement, user="operator"):
         """The output of a statement that must succeed, without its final newline."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=HANG_SECONDS)
         try:
             usual = "" if user == "operator" else "&" + urllib.parse.urlencode(USUAL)
             connection.request("POST", f"/?wait_end_of_query=1{usual}", statement.encode(), {"X-ClickHouse-User": user})

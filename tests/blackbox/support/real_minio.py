@@ -17,6 +17,8 @@ import unittest
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
+from waiting import HANG_SECONDS
+
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
@@ -26,7 +28,7 @@ def find_binary():
 
 
 def exchange(port, method, target, body=b"", headers=()):
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)) as connection:
         connection.request(method, target, body, dict(headers))
         response = connection.getresponse()
         return response.status, dict(response.getheaders()), response.read()
@@ -52,7 +54,7 @@ class Minio:
     def ready(self):
         return self.request("GET", "/")[0] == 200
 
-    def start(self, seconds=60):
+    def start(self, seconds=HANG_SECONDS):
         self.path.mkdir(exist_ok=True)
         environment = {"HOME": str(self.path), "MINIO_UPDATE": "off", "MINIO_BROWSER": "off",
                        "MINIO_ROOT_USER": self.access_key, "MINIO_ROOT_PASSWORD": self.secret_key,
@@ -72,7 +74,7 @@ class Minio:
 
     def kill(self, *_):
         self.process.kill()
-        self.process.wait(30)
+        self.process.wait(HANG_SECONDS)
 
     __enter__, __exit__ = start, kill
 
@@ -111,7 +113,7 @@ class SeaweedFS(Minio):
     lenient = ("bucket", "region")  # It creates a missing bucket for an administrator.
 
     def command(self):
-        from ports import free_port  # The benchmarks import this module by another path.
+        from ports import free_port  # The package tests copy this module without it.
         install = [ROOT / "scripts" / "conda-install", "seaweedfs", "seaweedfs"]
         binary = subprocess.check_output(install, text=True).strip() + "/weed"
         identity = {"name": "test", "actions": ["Admin", "Read", "Write", "List"],

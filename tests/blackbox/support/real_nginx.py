@@ -6,7 +6,7 @@ import socket
 import subprocess
 
 from conftest import Answer, free_port
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 
 class Nginx:
@@ -38,7 +38,7 @@ class Nginx:
 
     def __exit__(self, *_):
         self.process.terminate()
-        self.process.wait(10)
+        self.process.wait(HANG_SECONDS)
 
     def request(self, method, target, body=None, headers=None):
         with contextlib.closing(http.client.HTTPConnection(self.host, self.port, 30)) as connection:

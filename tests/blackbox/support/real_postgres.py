@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from typing import Any, Self
 
 from tests.blackbox.support.ports import free_port
-from tests.blackbox.support.waiting import wait_for
+from tests.blackbox.support.waiting import HANG_SECONDS, wait_for
 
 SETTINGS = """
 listen_addresses = '127.0.0.1'
@@ -84,7 +84,7 @@ class Postgres:
         return f"host={self.root} port={self.ports[n]} user=postgres"
 
     def run(self, *command: object) -> str:
-        result = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=180,
+        result = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=HANG_SECONDS,
                                 **self.as_owner)
         if result.returncode != 0:
             raise RuntimeError(f"{command[0]}: {result.stderr}")
@@ -128,7 +128,7 @@ class Postgres:
         for n in servers:
             self.processes[n].send_signal(signal.SIGQUIT if crash else signal.SIGINT)
         for n in servers:
-            self.processes.pop(n).wait(120)
+            self.processes.pop(n).wait(HANG_SECONDS)
 
     def destroy(self, *servers: int) -> None:
         self.stop(*servers)
@@ -172,7 +172,7 @@ class Postgres:
             yield self.wait_for_receiver("pg_receivewal")
         finally:
             process.kill()
-            process.wait(120)
+            process.wait(HANG_SECONDS)
 
     @contextlib.contextmanager
     def subscriber(self) -> Iterator[str]:

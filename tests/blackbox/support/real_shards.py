@@ -11,6 +11,7 @@ import subprocess
 import threading
 
 from real_clickhouse import RealClickHouse
+from waiting import HANG_SECONDS
 
 CLUSTER = "tallyman"
 SHARD = "<shard><replica><host>127.0.0.1</host><port>{port}</port></replica></shard>"
@@ -36,7 +37,7 @@ class Shard(RealClickHouse):
         library = self.path.resolve() / "reset_as_eof.so"
         self.env = {"LD_PRELOAD": f"{library} {os.environ.get('LD_PRELOAD', '')}"}
         subprocess.run(["cc", "-shared", "-fPIC", f"-DTCP_PORT={self.tcp_port}", "-o", library,
-                        pathlib.Path(__file__).with_name("reset_as_eof.c")], check=True, timeout=120)
+                        pathlib.Path(__file__).with_name("reset_as_eof.c")], check=True, timeout=HANG_SECONDS)
 
     def write(self, folder, xml):
         """Takes effect at the next start. This build of ClickHouse does not reload its configuration."""

@@ -5,13 +5,15 @@ import subprocess
 import uuid
 from typing import Any
 
+from waiting import HANG_SECONDS
+
 
 class ServiceManager:
     def __init__(self) -> None:
         self.name = uuid.uuid4().hex
         self.notifications = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.notifications.bind("\0" + self.name)
-        self.notifications.settimeout(90)
+        self.notifications.settimeout(HANG_SECONDS)
         self.stored: dict[str, socket.socket] = {}
 
     def launch(self, command: list[str], env: dict[str, str], **options: Any) -> subprocess.Popen[bytes]:

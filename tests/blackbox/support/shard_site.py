@@ -5,8 +5,7 @@ from contract import Contract
 from export_client import Export
 from mutation_client import TABLE
 from person_client import Persons, event
-
-BUILD_SECONDS = 300  # Shards build their query tables in turn.
+from waiting import HANG_SECONDS
 
 
 def retry_now(server):
@@ -17,7 +16,7 @@ def retry_now(server):
 
 def run_verify(server, check=None):
     """On busy shards, the comparison can outlast the command's default timeout."""
-    return server.cli("query-table", "verify", "--timeout", str(BUILD_SECONDS), timeout=BUILD_SECONDS + 10, check=check)
+    return server.cli("query-table", "verify", "--timeout", str(HANG_SECONDS), check=check)
 
 
 def remove_old_parts_soon(clickhouse):
@@ -47,7 +46,7 @@ class Site(Export, Persons):
 
     def deliver(self, events):
         self.send(*events)
-        self.server.settle(self.name, BUILD_SECONDS)
+        self.server.settle(self.name)
         return events
 
     def query(self, sql):
@@ -90,6 +89,6 @@ class Site(Export, Persons):
 
     def failure(self, method, path, body=None):
         """The message of a request that must fail as unavailable."""
-        response = self.request(method, path, body, timeout=120)
+        response = self.request(method, path, body)
         assert response.status == 503, (path, response.status, response.body)
         return response.json["message"]

@@ -9,7 +9,7 @@ import pathlib
 import re
 import subprocess
 
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 LINE = re.compile(r"^(\d+) +([\d.]+) (.*)$")
 RESULT = re.compile(r"(.*)\)\s+= (.*)$")
@@ -54,9 +54,9 @@ class Attached:
             self.process.wait(20)
         except subprocess.TimeoutExpired:
             self.process.kill()  # what it held is then let go
-            self.process.wait(10)
+            self.process.wait(HANG_SECONDS)
             # strace can hang when it detaches from a process that is just being killed. If the process lives, this raises.
-            self.traced.wait(10)
+            self.traced.wait(HANG_SECONDS)
 
     def calls(self, *names):
         return parse(self.trace, *names)

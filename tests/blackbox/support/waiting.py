@@ -5,9 +5,11 @@ from collections.abc import Callable
 from typing import TypeVar
 
 T = TypeVar("T")
+# The limit of every wait, request and command. It only ends a test that hangs, so no slow machine should reach it.
+HANG_SECONDS = int(os.environ.get("HANG_SECONDS", "600"))
 
 
-def wait_for(condition: Callable[[], T], what: object = None, seconds: float = 90) -> T:
+def wait_for(condition: Callable[[], T], what: object = None, seconds: float = HANG_SECONDS) -> T:
     """Calls `condition` until its result is true, and returns that result. `what` is a text, or a function that
     gives one at the timeout."""
     deadline, pause = time.monotonic() + seconds, 0.005

@@ -4,7 +4,7 @@ import pathlib
 from conftest import BINARY, batch, event, verify
 from ledger import History, Ledger, Sent, retry_unknown
 from tracer import Attached, wrapper
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 SANITIZED = b"__asan_init" in pathlib.Path(BINARY).read_bytes()
 SMALL = ("--generation-bytes", "64KiB")
@@ -73,5 +73,5 @@ def assert_not_done(answer):
     assert "first_event_id" not in answer.json
 
 
-def wait_ready(server, timeout=60):
+def wait_ready(server, timeout=HANG_SECONDS):
     wait_for(lambda: server.get("/readyz").status == 200, lambda: server.get("/readyz").body, timeout)

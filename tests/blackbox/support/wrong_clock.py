@@ -3,6 +3,7 @@ import os
 import subprocess
 
 from conftest import ROOT
+from waiting import HANG_SECONDS
 
 
 def clock_environment(folder, seconds):
@@ -12,7 +13,7 @@ def clock_environment(folder, seconds):
         library = folder / f"clock{seconds:+d}.so"
         if not library.exists():
             subprocess.run(["cc", "-D_GNU_SOURCE", f"-DAHEAD=({seconds}L)", "-shared", "-fPIC", "-o", library,
-                            ROOT / "tests/clock/ahead.c"], check=True, timeout=120)
+                            ROOT / "tests/clock/ahead.c"], check=True, timeout=HANG_SECONDS)
         # ASan otherwise refuses to start behind a preloaded library.
         preload, asan = f"{library} {preload}", f"{asan}:verify_asan_link_order=0"
     return {"LD_PRELOAD": preload, "ASAN_OPTIONS": asan}

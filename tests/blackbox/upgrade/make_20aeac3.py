@@ -20,7 +20,7 @@ from make_9e08048 import SHOP, bearer, pack, running, save, succeed, write_file
 from person_client import event, identify
 from real_minio import Minio
 from test_webhooks import Hook
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world_20aeac3 import S3_ADDRESS, WEBHOOK_ADDRESS, Shop, destinations
 
 # These depend on the time, or on whether the data was restored.
@@ -64,7 +64,7 @@ def write_finished_work(shop, stored):
     shop.hook.wait(delivered=1, dead_letters=1)
     files = [write_file(server, "films", name, name.encode())["object_id"] for name in ("archived.txt", "released.txt")]
     for name in files:
-        server.cli("artifact", name, "--wait", "90", check=0)
+        server.cli("artifact", name, "--wait", str(HANG_SECONDS), check=0)
     server.cli("release", files[0], check=0)
     shop.wait_until_archived(files[0])
     wait_for(lambda: not list(server.data.glob("uploads/*.info")))

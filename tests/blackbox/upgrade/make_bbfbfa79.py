@@ -25,6 +25,7 @@ from make_9e08048 import SHOP, assert_portable, pack, running, save, succeed, wr
 from person_client import identify
 from real_minio import Minio
 from test_webhooks import Hook
+from waiting import HANG_SECONDS
 from world_20aeac3 import WEBHOOK_ADDRESS, destinations
 from world_bbfbfa79 import COMMANDS, Site, bucket_options
 
@@ -70,7 +71,7 @@ def write_finished_work(server, stored, wait_for_columns=True):
     server.cli("person", "erase", "shop", "carl", "--reason", "request 1", "--yes", check=0)
     stored["finished"], = site.erasures()
     stored["file"] = write_file(server, "films", "reel.txt", b"reel")["object_id"]
-    server.cli("artifact", stored["file"], "--wait", "90", check=0)
+    server.cli("artifact", stored["file"], "--wait", str(HANG_SECONDS), check=0)
     if wait_for_columns:
         site.wait_for_columns()
 

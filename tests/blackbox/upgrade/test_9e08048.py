@@ -9,7 +9,7 @@ import pytest
 import upgrade_support as support
 from conftest import tallyman
 from upgrade_support import PARTIAL_CONTENT, PARTIAL_OFFSET, TUS, assert_contains, send
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 RELEASED = support.recording("9e08048")
 
@@ -65,7 +65,7 @@ def check_upload_resumes(server):
     response = send(server, "PATCH", path, PARTIAL_CONTENT[PARTIAL_OFFSET:], {**TUS, "Upload-Offset": PARTIAL_OFFSET})
     assert response.status == 204
     file_id = path.split("/")[-1]
-    server.cli("artifact", file_id, "--wait", "90", check=0)
+    server.cli("artifact", file_id, "--wait", str(HANG_SECONDS), check=0)
     assert support.delivered_files(server.data.parent)[f"{file_id}/partial.txt"] == PARTIAL_CONTENT
 
 

@@ -6,6 +6,7 @@ import pytest
 import upgrade_support as support
 from conftest import BINARY, batch, replay_all, verify
 from test_bbfbfa79 import check_history_continues
+from waiting import HANG_SECONDS
 from world_20aeac3 import destinations
 
 pytestmark = pytest.mark.costly
@@ -47,7 +48,7 @@ def test_events_history_and_files(make_server, clickhouse, workdir):
     assert subprocess.check_output(["b3sum", "--no-names"], input=content).decode().strip() in receipt["checksum"]
     with subprocess.Popen([BINARY, "deliver", "--no-sandbox", "--data", server.data]) as deliver:
         try:
-            server.cli("artifact", receipt["object_id"], "--wait", "90", check=0)
+            server.cli("artifact", receipt["object_id"], "--wait", str(HANG_SECONDS), check=0)
         finally:
             deliver.terminate()
     assert (workdir / "delivered" / receipt["object_id"] / "reel").read_bytes() == content

@@ -9,7 +9,7 @@ import time
 
 from conftest import BINARY, Server, UnixConnection, tallyman
 from live_files import live_contents
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 PROGRAM = os.path.abspath(BINARY)
 FIXTURES = pathlib.Path(__file__).parent
@@ -69,7 +69,7 @@ class FixtureServer(Server):
 
     def __init__(self, directory, name="data", flags=(), env=None):
         # Slow queries would add columns, so the output would depend on the machine's speed.
-        settings = {"TALLYMAN_QUERY_TIME_MS": "60s", "TALLYMAN_SLOW_QUERY_MS": "0"}
+        settings = {"TALLYMAN_SLOW_QUERY_MS": "0"}
         super().__init__(directory / name, *flags, env={**settings, **(env or {})})
 
     def command(self):
@@ -77,7 +77,7 @@ class FixtureServer(Server):
                 "--listen", f"{self.host}:{self.port}", "--issuer", "https://tallyman.example",
                 "--generation-bytes", "1MiB", "--min-free-bytes", "1MiB", *self.args]
 
-    def connection(self, unix=False, timeout=30):
+    def connection(self, unix=False, timeout=HANG_SECONDS):
         if not unix:
             return super().connection(unix, timeout)
         connection = UnixConnection("tallyman.sock", timeout)
@@ -111,7 +111,7 @@ def wait_for_engine(server):
 def wait_for_delivery(server, receipts):
     wait_for(lambda: server.metric("tallyman_queue_events") == 0, "an empty queue")
     for receipt in receipts:
-        server.cli("artifact", receipt["object_id"], "--wait", "90", check=0)
+        server.cli("artifact", receipt["object_id"], "--wait", str(HANG_SECONDS), check=0)
 
 
 def delivered_events(server):

@@ -11,6 +11,7 @@
 
 #include "http/conn.h"
 #include "os/os.h"
+#include "tests/lib/hang.h"
 
 #define STREAMS 4u
 
@@ -58,7 +59,7 @@ static void take_one(struct http_server *s)
     uint64_t count;
     struct http_job *job;
 
-    assert_int_equal(poll(&wake, 1, 30000), 1);
+    assert_int_equal(poll(&wake, 1, (int)hang_ms()), 1);
     assert_int_equal(os_read(s->wake_fd, &count, sizeof count), sizeof count);
     job = http_pool_take(&s->pool);
     assert_non_null(job);

@@ -25,6 +25,7 @@
 #include "base/metrics.h"
 #include "http/http.h"
 #include "os/os.h"
+#include "tests/lib/hang.h"
 
 #define H             "Host: localhost\r\n"
 #define WAIT_MS       60000u
@@ -51,7 +52,7 @@ static inline bool reaches(const unsigned *counter, unsigned value)
     bool there;
 
     (void)clock_gettime(CLOCK_REALTIME, &until);
-    until.tv_sec += WAIT_MS / 1000;
+    until.tv_sec += hang_ms() / 1000;
     (void)pthread_mutex_lock(&kit_lock);
     while (*counter < value && pthread_cond_timedwait(&kit_moved, &kit_lock, &until) == 0) {
     }

@@ -23,6 +23,7 @@
 #include <cmocka.h>
 
 #include "os/os.h"
+#include "tests/lib/hang.h"
 
 /* ---- time, chance, limits ---- */
 
@@ -88,7 +89,7 @@ static void wait_for(int fd, short events)
 {
     struct pollfd p = {fd, events, 0};
 
-    assert_int_equal(poll(&p, 1, 5000), 1);
+    assert_int_equal(poll(&p, 1, (int)hang_ms()), 1);
 }
 
 static struct pair pair_make(void)

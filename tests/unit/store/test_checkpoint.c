@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "store/checkpoint.h"
+#include "tests/lib/hang.h"
 
 #define FRAMES_DUE 5000 /* enough to request a pass, too few to hold the writer */
 #define IDLE_MS    200
@@ -38,7 +39,7 @@ static void wait_until_idle(void)
     static const uint64_t seed[2] = {1, 2};
     struct receipt_filter *filter = receipt_filter_new(1, seed);
     checkpoint_fill(checkpointer, filter);
-    for (int i = 0; i < 60000 && !filter->ready; i++) {
+    for (unsigned i = 0; i < hang_ms() && !filter->ready; i++) {
         (void)sqlite3_sleep(1);
     }
     assert_true(filter->ready);

@@ -1,6 +1,7 @@
 /* Receipts: the sets in memory, the filter, runs that move into the large table, and failures on
  * the way; ids stay what they were. */
 /* test-marks: costly */
+#include "tests/lib/hang.h"
 #include "tests/unit/store/store_kit.h"
 
 /* ---- sets and filter ---- */
@@ -254,7 +255,7 @@ static void test_filter_grows(void **state)
         k.s->receipts.run_min = 5000;
         put_many(&k, 0, MANY, ids);
         kit_turns(&k);
-        for (int i = 0; k.s->receipts.filter == NULL && i < 5000; i++) {
+        for (unsigned i = 0; k.s->receipts.filter == NULL && i < hang_ms(); i++) {
             store_tick(k.s);
             usleep(1000);
         }
@@ -262,7 +263,8 @@ static void test_filter_grows(void **state)
         assert_int_equal(k.s->receipts.filter->bytes, RECEIPT_FILTER_BYTES_MIN);
         k.s->receipts.filter_keys = 1000000; /* as if */
         put_many(&k, 0, MANY, ids);
-        for (int i = 0; k.s->receipts.filter->bytes == RECEIPT_FILTER_BYTES_MIN && i < 5000; i++) {
+        for (unsigned i = 0;
+             k.s->receipts.filter->bytes == RECEIPT_FILTER_BYTES_MIN && i < hang_ms(); i++) {
             store_tick(k.s);
             usleep(1000);
         }

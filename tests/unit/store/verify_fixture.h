@@ -330,7 +330,7 @@ FIXTURE_MAY pid_t fixture_server(struct fixture *f, enum fixture_server what)
     pid_t child = fork();
     assert_true(child >= 0);
     if (child == 0) {
-        (void)alarm(600); /* as long as a unit program may run */
+        (void)alarm(3600); /* as long as a unit program may run */
         fixture_serve(f, what, ends[1]);
     }
     assert_int_equal(close(ends[1]), 0);

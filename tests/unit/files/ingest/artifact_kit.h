@@ -29,6 +29,7 @@
 #include "files/ingest/internal.h"
 #include "os/os.h"
 #include "tests/lib/faults.h"
+#include "tests/lib/hang.h"
 
 #define KIT_ROUTES_MAX 8
 #define KIT_WAIT_MS    30000 /* generous: the machine may be busy */
@@ -507,10 +508,10 @@ static inline bool kit_go_on(struct kit *k, struct slice bytes)
 /* Waits until `ready` says so. */
 static inline void kit_await(struct kit *k, bool (*ready)(struct kit *k))
 {
-    uint64_t end = os_clock_mono_ns() + KIT_WAIT_MS * UINT64_C(1000000);
+    uint64_t end = os_clock_mono_ns() + hang_ms() * UINT64_C(1000000);
     while (!ready(k)) {
         if (os_clock_mono_ns() > end) {
-            fail_msg("nothing came of it in %d ms", KIT_WAIT_MS);
+            fail_msg("nothing came of it in %u ms", hang_ms());
         }
         const struct timespec shortly = {.tv_nsec = 2000000};
         (void)nanosleep(&shortly, NULL);

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <utime.h>
 
+#include "tests/lib/hang.h"
 #include "tests/unit/files/ingest/artifact_kit.h"
 
 #define NONE ((struct slice){0})
@@ -449,7 +450,7 @@ static atomic_uint steps, too_early;
 /* A step of freeing; the client must have its answer before. */
 static int slow_ftruncate(int fd, uint64_t size)
 {
-    for (int i = 0; i < KIT_WAIT_MS && !atomic_load(&answered); i++) {
+    for (unsigned i = 0; i < hang_ms() && !atomic_load(&answered); i++) {
         (void)os_poll_in(-1, 1);
     }
     too_early += atomic_load(&answered) ? 0 : 1;

@@ -3,6 +3,7 @@
  * is set so that a writer is silent at once, or never. */
 #include <errno.h>
 
+#include "tests/lib/hang.h"
 #include "tests/unit/files/ingest/artifact_kit.h"
 
 #define NONE  ((struct slice){0})
@@ -79,7 +80,7 @@ static void test_a_silent_writer_is_taken_over(void **state)
     (void)state;
     registry_set_patience(&k->artifact->registry, 1, NEVER);
     int fd = begin_large(k, &bytes);
-    uint64_t end = os_clock_mono_ns() + KIT_WAIT_MS * UINT64_C(1000000);
+    uint64_t end = os_clock_mono_ns() + hang_ms() * UINT64_C(1000000);
     while (metric_get(METRIC_ARTIFACT_TAKEOVERS) == before) {
         assert_true(os_clock_mono_ns() < end);
         assert_int_equal(kit_head(k), 200); /* an answer at once, while it is live */

@@ -7,6 +7,7 @@
 #include "history/ingest/follow_internal.h"
 #include "history/journal/index/index.h"
 #include "http/conn.h"
+#include "tests/lib/hang.h"
 
 static void spoil_first_closed(struct fx *f)
 {
@@ -43,7 +44,7 @@ static void test_the_ring_comes_back(void **state)
     h.followers.count = 1; /* one that began before the damage was found */
     assert_true(recent_start(&h.followers.recent, &before.last_id));
     for (unsigned i = 0; !fx_status(&f).poisoned; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
     followers_tick(&h);

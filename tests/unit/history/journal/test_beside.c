@@ -10,6 +10,7 @@
 
 #include "history/journal/index/index.h"
 #include "history/journal/internal.h"
+#include "tests/lib/hang.h"
 
 #define ROUNDS  8
 #define BATCHES 18
@@ -70,7 +71,7 @@ static void put(struct fx *f, uint32_t n)
 {
     int r = ERR_NOT_READY;
     for (unsigned i = 0; r == ERR_NOT_READY; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         r = kit_put(f->j, &f->ledger, (struct kit_spec){n, 1 + n % 3, 9000}, &f->e);
         if (r == ERR_NOT_READY) {
             journal_tick(f->j);
@@ -85,7 +86,7 @@ static void await_readings(unsigned more)
 {
     unsigned want = atomic_load(&readings) + more;
     for (unsigned i = 0; atomic_load(&readings) < want; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
 }

@@ -7,6 +7,7 @@
 #include "base/metrics.h"
 #include "history/journal/internal.h"
 #include "tests/lib/faults.h"
+#include "tests/lib/hang.h"
 
 #define BATCHES 24u /* in eleven closed generations: eight of them are one run, the others each */
 
@@ -79,7 +80,7 @@ static void test_made_again_beside_appends(void **state)
     assert_true(count_known(&f) < BATCHES);
     fx_put(&f, 1000, 1, 10); /* what is surely new goes on */
     for (unsigned i = 0; count_known(&f) < BATCHES; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
     index_settle(f.j->index);

@@ -29,6 +29,7 @@ int main(void)
 
 #include "history/journal/index/index.h"
 #include "history/journal/seal/seal.h"
+#include "tests/lib/hang.h"
 
 #define BIG   20000 /* three of these fill a generation */
 #define NEVER ((pthread_t)-1)
@@ -115,7 +116,7 @@ static int open_result(struct fx *f)
 static void await_indexed(struct fx *f)
 {
     for (unsigned i = 0; fx_status(f).indexing; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
 }
@@ -240,7 +241,7 @@ static void test_seal(void **state)
     threads(0, 0);
     assert_int_equal(journal_seal_request(f.j, 0, false, &f.e), 0);
     for (unsigned i = 0; fx_status(&f).segments < generations - 1; i++) {
-        assert_true(i < 30000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
     fx_close(&f);

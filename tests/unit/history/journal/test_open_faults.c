@@ -14,6 +14,7 @@
 #include "history/journal/seal/seal.h"
 #include "history/journal/verify/verify.h"
 #include "tests/lib/faults.h"
+#include "tests/lib/hang.h"
 
 #define BIG 20000 /* three of these fill a generation */
 
@@ -363,7 +364,7 @@ static void start_beside(struct fx *f)
 static void await_indexed(struct fx *f)
 {
     for (unsigned i = 0; fx_status(f).indexing; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
 }

@@ -14,6 +14,7 @@
 #include "history/journal/seal/seal.h"
 #include "history/journal/seal/segment.h"
 #include "history/journal/skip.h"
+#include "tests/lib/hang.h"
 
 /* ---- the gate ---- */
 
@@ -151,7 +152,7 @@ static uint64_t count_events(struct fx *f)
 static void await_indexed(struct fx *f)
 {
     for (unsigned i = 0; fx_status(f).indexing; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
 }
@@ -391,7 +392,7 @@ static void test_damaged_tail(void **state)
     spoil(f.layout.tail, 200);
     fx_open(&f);
     for (unsigned i = 0; !fx_status(&f).frontier.complete; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
     struct journal_status st = fx_status(&f);
@@ -421,7 +422,7 @@ static void damaged_remnant(bool both)
     int r;
     /* Another thread may still be writing the last summary. */
     for (unsigned i = 0; (r = journal_seal(f.j, 0, NULL, NULL, &f.e)) == ERR_NOT_READY; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
     assert_int_equal(r, 0);
@@ -444,7 +445,7 @@ static void damaged_remnant(bool both)
     forget_index(&f);
     fx_open(&f);
     for (unsigned i = 0; atomic_load(&f.j->indexing); i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
     struct journal_status st = fx_status(&f);
@@ -484,7 +485,7 @@ static void test_unreadable(void **state)
     gate(false);
     await_indexed(&f);
     for (unsigned i = 0; atomic_load(&f.j->indexing); i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
     struct journal_status st = fx_status(&f);
@@ -531,7 +532,7 @@ static void test_index_full(void **state)
     index_writes_fail = false;
     pthread_mutex_unlock(&gate_lock);
     for (unsigned i = 0; fx_status(&f).index_full; i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         journal_tick(f.j);
         (void)usleep(1000);
     }
@@ -562,7 +563,7 @@ static void test_rebuild_full(void **state)
         fx_open(&f);
         uint64_t tries = metric_get(METRIC_INDEX_FAILURES);
         for (unsigned i = 0; metric_get(METRIC_INDEX_FAILURES) < tries + 100; i++) {
-            assert_true(i < 60000);
+            assert_true(i < hang_ms());
             (void)usleep(1000);
         }
         struct journal_status st = fx_status(&f);

@@ -8,6 +8,7 @@
 
 #include "base/metrics.h"
 #include "history/journal/seal/seal.h"
+#include "tests/lib/hang.h"
 
 #define BIG 20000 /* three of these fill a generation */
 
@@ -73,7 +74,7 @@ static struct journal_seal_status status(struct fx *f)
 static void await_idle(struct fx *f)
 {
     for (unsigned i = 0; status(f).active; i++) {
-        assert_true(i < 10000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
 }
@@ -85,7 +86,7 @@ static void begin_attempt(struct fx *f)
     atomic_store(&segments_wait, true);
     assert_int_equal(journal_seal_request(f->j, 0, false, &f->e), 0);
     for (unsigned i = 0; !atomic_load(&sealer_waits); i++) {
-        assert_true(i < 60000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
 }

@@ -13,6 +13,7 @@
 #include "history/journal/index/index_summary.h"
 #include "history/journal/line.h"
 #include "tests/lib/faults.h"
+#include "tests/lib/hang.h"
 #include "tests/lib/modeldisk.h"
 #include "tests/lib/told.h"
 
@@ -463,7 +464,7 @@ static void test_merge_is_paced(void **state)
     struct index *ix = open_all(true, known, &e);
     assert_non_null(ix);
     for (unsigned i = 0; index_run_count(ix) > 1; i++) {
-        assert_true(i < 20000);
+        assert_true(i < hang_ms());
         (void)usleep(1000);
     }
     index_close(ix);
