@@ -19,15 +19,7 @@ proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
 
 @pytest.fixture
 def upgraded(workdir, proxy, request):
-    """A server, not yet started, on the released data directory or on its restored backup."""
-    support.unpack("70b9c61e", workdir)
-    server = support.FixtureServer(workdir, request.param, proxy.flags)
-    server.is_restored = request.param == "restored"
-    if server.is_restored:
-        server.cli("restore", "backup", "--verify", check=0)
-    yield server
-    server.stop()
-    print(server.log[-8000:])
+    yield from support.released_server("70b9c61e", workdir, request.param, proxy.flags)
 
 
 def check_imports_add_nothing_twice(site):

@@ -96,6 +96,18 @@ class FixtureServer(Server):
         return result
 
 
+def released_server(release, directory, name, flags):
+    """Yields a server, not yet started, on the released directory "data" or on its backup, "restored"."""
+    unpack(release, directory)
+    server = FixtureServer(directory, name, flags)
+    server.is_restored = name == "restored"
+    if server.is_restored:
+        server.cli("restore", "backup", "--verify", check=0)
+    yield server
+    server.stop()
+    print(server.log[-8000:])
+
+
 def send(server, method, path, body=None, headers=None):
     """Use TCP for a request with a key, and the Unix socket otherwise."""
     headers = {"Content-Type": "application/json", **(headers or {})}
