@@ -1,6 +1,7 @@
 """The sandbox: that the server and its processes are in it, that what it forbids fails in a real server, that nothing else does,
 and that children live and die as they do without it. What it forbids in all: tests/unit/os/test_sandbox.c."""
 import base64
+import ctypes
 import json
 import os
 import pathlib
@@ -20,6 +21,8 @@ from world import SANITIZED, wait_ready
 pytestmark = pytest.mark.integration
 
 ENV = {"TALLYMAN_ENGINE": "off", "TALLYMAN_DELIVERY_BACKOFF_MS": "100"}
+LANDLOCK = ctypes.CDLL(None).syscall(444, None, ctypes.c_size_t(0), 1)  # landlock_create_ruleset gives its version
+needs_landlock = pytest.mark.skipif(LANDLOCK < 2, reason="this kernel lacks Landlock 2")
 
 
 def state(pid):
@@ -74,6 +77,7 @@ def upload(server, content):
 
 # ---- in it ----
 
+@needs_landlock
 def test_all_processes_are_in_it(ready):
     said = status(ready)["sandbox"]
     assert said == {"wanted": True, "landlock": said["landlock"], "seccomp": True, "detail": ""} and said["landlock"] >= 2
@@ -115,6 +119,7 @@ def move_out(path, elsewhere):
     os.symlink(elsewhere, path)
 
 
+@needs_landlock
 def test_links_out_of_the_data_directory(make_server, workdir):
     """Whoever may write into it plants links: the server follows them nowhere. Without the sandbox it would."""
     for sandbox in (True, False):
@@ -137,6 +142,7 @@ def test_links_out_of_the_data_directory(make_server, workdir):
             assert answer.status == 204
 
 
+@needs_landlock
 def test_a_link_for_the_next_tail(make_server, workdir):
     """A rotation into a directory that leads out fails before anything is acknowledged, and the journal stays whole."""
     server = make_server("--generation-bytes", "64KiB", env=ENV)
@@ -150,6 +156,7 @@ def test_a_link_for_the_next_tail(make_server, workdir):
     assert verify(server.data)["events_checked"] >= answered.count(200)
 
 
+@needs_landlock
 def test_threads_that_began_early_are_in_it(make_server, workdir):
     """The index's thread begins with the journal: it writes nothing behind a link either, and says so."""
     server = make_server("--generation-bytes", "64KiB", env=ENV)

@@ -2,7 +2,8 @@
  * be able to do; and the decisions, on kernels that have less.
  *
  * Each attempt is made in a process of its own, which says with its exit code what came of it: an
- * errno, or 0. On a kernel without Landlock or seccomp these tests fail: CI must have both. */
+ * errno, or 0. An attempt must be refused exactly if the kernel's Landlock can refuse it. The
+ * attempts are repeated with each older version of Landlock, and without it. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -18,6 +19,7 @@
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/mount.h>
+#include <sys/prctl.h>
 #include <sys/ptrace.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
@@ -330,6 +332,29 @@ static int no_new_privileges(void)
 
 /* ---- in a sandbox ---- */
 
+/* The version of Landlock from which the sandbox restricts each of these. */
+enum { FILES = 2, TRUNCATION = 3, PORTS = 4, SIGNALS = 6 };
+
+static int landlock; /* the version that the sandbox is told; 0: none */
+
+static int reported_abi(void)
+{
+    return landlock > 0 ? landlock : -ENOSYS;
+}
+
+static int denied_from(int version)
+{
+    return landlock >= version ? EACCES : 0;
+}
+
+static bool is_whole(const struct sandbox_state *st)
+{
+    bool has_landlock = landlock >= FILES;
+
+    return st->wanted && st->seccomp && (st->landlock > 0) == has_landlock &&
+           (st->detail[0] == '\0') == has_landlock;
+}
+
 static void fill(struct sandbox *s)
 {
     *s = (struct sandbox){.name = "test", .inet = true};
@@ -351,8 +376,11 @@ static int tried(const struct sandbox *s, attempt *try)
     assert_true(pid >= 0);
     if (pid == 0) {
         struct sandbox_state st = {0};
+        struct os_table older = os_real;
+        older.landlock_abi = reported_abi;
+        os_install(&older);
         sandbox_enter(s, &st);
-        _exit(st.landlock > 0 && st.seccomp && st.wanted && st.detail[0] == '\0' ? try() : 255);
+        _exit(is_whole(&st) ? try() : 255);
     }
     assert_int_equal(waitpid(pid, &status, 0), pid);
     assert_true(WIFEXITED(status));
@@ -387,11 +415,14 @@ static void test_files_elsewhere(void **state)
     /* None of them fails by itself. */
     assert_int_equal(write_outside(), 0);
     assert_int_equal(write_through_link(), 0);
-    assert_int_equal(tried(&s, make_outside), EACCES);
+    assert_int_equal(tried(&s, make_outside), denied_from(FILES));
+    if (landlock < FILES) {
+        return; /* the other attempts would succeed too, and remove each other's files */
+    }
     assert_int_equal(tried(&s, write_outside), EACCES);
     assert_int_equal(tried(&s, read_outside), EACCES);
     assert_int_equal(tried(&s, list_outside), EACCES);
-    assert_int_equal(tried(&s, truncate_outside), EACCES);
+    assert_int_equal(tried(&s, truncate_outside), denied_from(TRUNCATION));
     assert_int_equal(tried(&s, unlink_outside), EACCES);
     assert_int_equal(tried(&s, link_inside), EACCES);
     assert_int_equal(tried(&s, write_through_link), EACCES);
@@ -412,15 +443,17 @@ static void test_the_network(void **state)
 
     (void)state;
     fill(&s);
-    assert_int_equal(tried(&s, connect_other), EACCES);
-    assert_int_equal(tried(&s, bind_other), EACCES);
+    if (landlock >= PORTS) { /* otherwise they would reach ports that are not this test's */
+        assert_int_equal(tried(&s, connect_other), EACCES);
+        assert_int_equal(tried(&s, bind_other), EACCES);
+    }
     assert_int_equal(tried(&s, packet_socket), EAFNOSUPPORT);
     s.connects = s.binds = 0;
-    assert_int_equal(tried(&s, connect_named), EACCES);
-    assert_int_equal(tried(&s, bind_free), EACCES);
+    assert_int_equal(tried(&s, connect_named), denied_from(PORTS));
+    assert_int_equal(tried(&s, bind_free), denied_from(PORTS));
     s.connect_any = true;
     assert_int_equal(tried(&s, connect_named), 0);
-    assert_int_equal(tried(&s, bind_free), EACCES);
+    assert_int_equal(tried(&s, bind_free), denied_from(PORTS));
     s.inet = false;
     assert_int_equal(tried(&s, connect_named), EAFNOSUPPORT);
     assert_int_equal(tried(&s, unix_socket_inside), 0);
@@ -429,15 +462,16 @@ static void test_the_network(void **state)
 static void test_calls(void **state)
 {
     struct sandbox s;
-    attempt *const refused[] = {trace_parent,       do_mount,     new_namespace,   clone_namespace,
-                                load_bpf,           ring,         faults_of_users, keys,
-                                type_into_terminal, signal_parent};
+    attempt *const refused[] = {trace_parent,    do_mount, new_namespace,
+                                clone_namespace, load_bpf, ring,
+                                faults_of_users, keys,     type_into_terminal};
 
     (void)state;
     fill(&s);
     for (size_t i = 0; i < sizeof refused / sizeof *refused; i++) {
         assert_int_equal(tried(&s, refused[i]), EPERM);
     }
+    assert_int_equal(tried(&s, signal_parent), landlock >= SIGNALS ? EPERM : 0);
     s.signals = true;
     assert_int_equal(tried(&s, signal_parent), 0);
 #ifdef SANDBOX_SANITIZED
@@ -610,11 +644,11 @@ static void test_what_a_link_names(void **state)
     (void)close(fd);
     assert_int_equal(symlink("run/resolver", at(base, "link")), 0);
     fill(&s);
-    assert_int_equal(tried(&s, read_behind), EACCES);
+    assert_int_equal(tried(&s, read_behind), denied_from(FILES));
     sandbox_allow_behind(&s, at(base, "link"), room);
     sandbox_allow_behind(&s, at(base, "none"), room);
     assert_int_equal(tried(&s, read_behind), 0);
-    assert_int_equal(tried(&s, read_outside), EACCES);
+    assert_int_equal(tried(&s, read_outside), denied_from(FILES));
 }
 
 /* Only who asks for cores may have them written, and never everywhere. */
@@ -650,18 +684,43 @@ static void test_cores(void **state)
     }
 }
 
+static void name_if_left_out(int version, const char *what)
+{
+    if (landlock < version) {
+        printf("skipped: restricting %s needs Landlock %d, which this kernel lacks\n", what,
+               version);
+    }
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {
+    const struct CMUnitTest decisions[] = {
+        cmocka_unit_test_setup_teardown(test_older_kernels, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_refusing_kernels, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_cores, setup, teardown),
+    };
+    const struct CMUnitTest attempts[] = {
         cmocka_unit_test_setup_teardown(test_what_stays, setup, teardown),
         cmocka_unit_test_setup_teardown(test_files_elsewhere, setup, teardown),
         cmocka_unit_test_setup_teardown(test_the_network, setup, teardown),
         cmocka_unit_test_setup_teardown(test_calls, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_older_kernels, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_refusing_kernels, setup, teardown),
         cmocka_unit_test_setup_teardown(test_what_a_link_names, setup, teardown),
-        cmocka_unit_test_setup_teardown(test_cores, setup, teardown),
     };
+    int failed = cmocka_run_group_tests(decisions, NULL, NULL);
+    int abi = os_landlock_abi();
 
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    if (prctl(PR_GET_SECCOMP) < 0) {
+        printf("skipped: the attempts in a sandbox need seccomp, which this kernel lacks\n");
+        return failed;
+    }
+    landlock = abi > 0 ? abi : 0;
+    name_if_left_out(FILES, "files");
+    name_if_left_out(TRUNCATION, "truncation");
+    name_if_left_out(PORTS, "ports");
+    name_if_left_out(SIGNALS, "signals");
+    for (; landlock >= 0; landlock--) {
+        printf("With Landlock %d:\n", landlock);
+        failed += cmocka_run_group_tests(attempts, NULL, NULL);
+    }
+    return failed;
 }
