@@ -4,8 +4,8 @@ import base64
 import hashlib
 import os
 import re
+import select
 import socket
-import time
 
 import pytest
 from artifact_raw import door  # noqa: F401 (a fixture)
@@ -305,9 +305,8 @@ def test_T25_an_aborted_request_with_a_checksum(door):
             else:
                 sock.sendall(rest[:len(rest) // 2] if way != "all but one" else rest[:-1])
                 if way == "silent":
-                    begun = time.monotonic()
-                    wait_for(lambda begun=begun: door.head(file) == 1000 and time.monotonic() - begun > 1.2,
-                             "a second of silence", 20)
+                    wait_for(lambda sock=sock: door.head(file) == 1000 and select.select([sock], [], [], 0)[0],
+                             "the takeover after a second of silence", 20)
                 else:
                     sock.shutdown(socket.SHUT_WR)
                 answer = Raw(read_all(sock)).fits(400, "upload_interrupted")
