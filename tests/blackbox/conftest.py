@@ -23,7 +23,7 @@ import pytest
 from ports import free_port
 from waiting import HANG_SECONDS, wait_for
 
-pytest_plugins = ["tiers"]
+pytest_plugins = ["tiers", "resume"]
 pytest.register_assert_rewrite("model_external", "model_mistakes", "model_project", "model_run")
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]

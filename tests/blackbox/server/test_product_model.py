@@ -41,7 +41,8 @@ FIRST_NEW_SEED = random.Random(os.environ.get("PYTEST_XDIST_TESTRUNUID")).randra
 def seeds(kind, *arguments, fixed=()):
     """The parameters of a test: the seeds in SEED, or else the fixed ones and, in the full tier, new ones."""
     chosen = [int(seed) for seed in os.environ.get("SEED", "").split()]
-    return [pytest.param(seed, *arguments, id=str(seed), marks=() if seed in fixed and not chosen else pytest.mark.slow)
+    new = pytest.mark.slow, pytest.mark.new_seed
+    return [pytest.param(seed, *arguments, id=str(seed), marks=() if seed in fixed and not chosen else new)
             for seed in chosen or [*fixed, *range(FIRST_NEW_SEED, FIRST_NEW_SEED + NEW_SEEDS.get(kind, 0))]]
 
 

@@ -20,6 +20,7 @@ LIMITS = {"quick": 0.3, "ci": 0.5, "costly": 12, "full": math.inf}
 TOLERANCE = 3  # A test is named when it exceeds its limit by this factor, which is more than machines differ.
 # Each of these cases takes minutes, and they share no module fixture. On one worker they would outlast all others.
 SPREAD = re.compile(r"test_product_model\.py|::test_the_suites_of_a_single_server")
+REDUCED = re.compile("QUICK|minio")
 
 fixture_seconds = collections.Counter()  # of the current case, by scope
 measured = []
@@ -29,6 +30,7 @@ def pytest_addoption(parser):
     parser.addoption("--tiers", default=",".join(LIMITS), help="run only the cases of these tiers")
     parser.addoption("--affected", default="*", help="run only the costly cases of the files with these patterns")
     parser.addoption("--cpu-log", type=pathlib.Path, help="write each case's CPU time to this file")
+    parser.addoption("--file-costs", type=pathlib.Path, help="write the recorded cost of each file's cases here")
     parser.addoption("--record-costs", action="store_true", help="update costs.txt for the tests that pass")
 
 
@@ -50,6 +52,11 @@ def exists(name):
 
 def name_of(case):
     return case.nodeid.partition("[")[0]
+
+
+def part_of(nodeid):
+    """Names the cases that one worker runs together."""
+    return nodeid if SPREAD.search(nodeid) else nodeid.partition("::")[0]
 
 
 def guarantee_tests():
@@ -78,9 +85,19 @@ def assign_tiers(items):
         wanted -= names
 
 
+def mark_reduced_files(items):
+    """The suite `future` runs fewer rounds of files that read QUICK, and gives those that use MinIO another store."""
+    reduced = {path for path in {item.path for item in items} if REDUCED.search(path.read_text())}
+    reduced |= {item.path for item in items if "minio" in item.fixturenames}
+    for item in items:
+        if item.path in reduced:
+            item.add_marker("reduced_in_future")
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
     assign_tiers(items)
+    mark_reduced_files(items)
     tiers = config.option.tiers.split(",")
     if not set(tiers) <= set(LIMITS):
         raise pytest.UsageError(f"--tiers takes any of {','.join(LIMITS)}")
@@ -95,13 +112,15 @@ def pytest_collection_modifyitems(config, items):
     # A file runs on one worker. The costliest start first, so that none of them runs alone at the end.
     totals = collections.Counter()
     for item in items:
-        totals[item.path] += item.cost or 0.05
+        totals[item.path] += item.cost or (LIMITS["costly"] if item.tier == "costly" else 0.05)
     items.sort(key=lambda item: -totals[item.path])
+    if listing := config.option.file_costs:
+        listing.write_text("".join(f"{path.relative_to(COSTS.parent)} {cost:.1f}\n" for path, cost in totals.items()))
 
 
 class Scheduling(LoadFileScheduling):
     def _split_scope(self, nodeid):
-        return nodeid if SPREAD.search(nodeid) else super()._split_scope(nodeid)
+        return part_of(nodeid)
 
 
 def pytest_xdist_make_scheduler(config, log):
@@ -135,12 +154,6 @@ def pytest_runtest_makereport(item, call):
 def pytest_runtest_logreport(report):
     if hasattr(report, "cpu"):
         measured.append(report)
-
-
-def pytest_sessionfinish(session, exitstatus):
-    """The files that a change selects may have no costly case."""
-    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and session.config.option.affected != "*":
-        session.exitstatus = pytest.ExitCode.OK
 
 
 def case_costs():
