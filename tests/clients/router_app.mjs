@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import express from 'express'
 import { bundle, launched } from './browser.mjs'
+import { HANG_MS } from './server.mjs'
 
 // posthog-js ignores browsers that look automated.
 const USER_AGENT = 'Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36'
@@ -11,7 +12,6 @@ const SOURCE = `
 import { createElement as h } from 'react'
 import { createRoot } from 'react-dom/client'
 import { BrowserRouter, HashRouter, Link, useLocation } from 'react-router'
-import { HANG_MS } from './server.mjs'
 
 const { root, routing } = document.body.dataset
 function Page() {
