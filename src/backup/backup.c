@@ -116,6 +116,20 @@ static int find_server(struct backup *b, struct err *e)
     return r < 0 && !b->live ? err_os(e, r, "lock", path) : 0;
 }
 
+/* Pages that are still in the WAL may add to the size of the copy. */
+static int check_database_space(const struct backup *b, const char *name, struct err *e)
+{
+    static const char *const suffixes[] = {"", "-wal"};
+    char path[BACKUP_FULL_MAX];
+    struct os_stat st;
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < sizeof suffixes / sizeof *suffixes; i++) {
+        (void)snprintf(path, sizeof path, "%s/%s%s", b->data, name, suffixes[i]);
+        bytes += os_stat(path, &st) == 0 ? st.size : 0;
+    }
+    return bytes > 0 ? backup_check_space(b, bytes, e) : 0;
+}
+
 /* ---- the journal ---- */
 
 static int copy_closed(struct backup *b, struct journal_cut *cut, struct err *e)
@@ -189,7 +203,9 @@ int backup_journal(struct backup *b, struct err *e)
         r = r != 0 ? r : cut_open(b->data, b->live ? ask_frontier : NULL, b, &cut, e);
     }
     if (r == 0) {
-        r = copy_cut(b, &cut, e);
+        /* The server's reserve is known now. A run that cannot fit ends before it hashes data. */
+        r = check_database_space(b, STORE_FILE, e);
+        r = r != 0 ? r : copy_cut(b, &cut, e);
         cut_close(&cut);
     }
     return r;
@@ -203,20 +219,6 @@ static void on_pages(void *ctx, uint64_t done, uint64_t total)
     (void)done;
     (void)total;
     progress_update(&b->progress, b->moved);
-}
-
-/* Pages that are still in the WAL may add to the size of the copy. */
-static int check_database_space(const struct backup *b, const char *name, struct err *e)
-{
-    static const char *const suffixes[] = {"", "-wal"};
-    char path[BACKUP_FULL_MAX];
-    struct os_stat st;
-    uint64_t bytes = 0;
-    for (size_t i = 0; i < sizeof suffixes / sizeof *suffixes; i++) {
-        (void)snprintf(path, sizeof path, "%s/%s%s", b->data, name, suffixes[i]);
-        bytes += os_stat(path, &st) == 0 ? st.size : 0;
-    }
-    return bytes > 0 ? backup_check_space(b, bytes, e) : 0;
 }
 
 int backup_database(struct backup *b, const char *name, struct err *e)

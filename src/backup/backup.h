@@ -183,6 +183,8 @@ bool backup_extend_position(struct backup *b);
 /* ---- backup_lineage.c ---- */
 /* ERR_REFUSED if the new tree has lost something that the previous backup holds. */
 int backup_check_lineage(struct backup *b, bool history_continues, struct err *e) MUST_CHECK;
+/* Whether that check reads this file of the previous tree. For all others it uses the list. */
+bool backup_lineage_reads(const char *path);
 
 /* ---- backup_verify.c: each returns ERR_CORRUPT for the first violation ---- */
 /* Verifies the files and contents of a backup (number 0: the latest) and fills *about. */

@@ -48,11 +48,8 @@ int backup_check_space(const struct backup *b, uint64_t bytes, struct err *e)
     if (disk_reserve_check(b->tree, bytes, "the backup", &why) == 0) {
         return 0;
     }
-    return err_set(
-        e, ERR_NO_SPACE, "%.150s. %s", why.text,
-        b->options.staging
-            ? "Free some space; deleting offsite/copy frees what it holds of deleted data"
-            : "Free some space, or back up to another disk");
+    return err_set(e, ERR_NO_SPACE, "%.200s. Free some space%s", why.text,
+                   b->options.staging ? "" : ", or back up to another disk");
 }
 
 void backup_moved(struct backup *b, uint64_t bytes)
@@ -125,7 +122,7 @@ static const struct backup_known *find_known(const struct backup *b, const char 
 bool backup_knows(const struct backup *b, const char *path, uint64_t size)
 {
     const struct backup_known *known = find_known(b, path);
-    return known != NULL && known->size == size;
+    return known != NULL && known->size == size && backup_exists(b->old_tree, path, NULL) == 1;
 }
 
 /* True: the tree has the last backup's file, and its bytes are what its list says. */

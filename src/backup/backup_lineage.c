@@ -34,6 +34,11 @@ static bool is_permanent(const char *path)
            fnmatch("engine/data/store/*/events_v2.sql", path, 0) == 0;
 }
 
+bool backup_lineage_reads(const char *path)
+{
+    return strcmp(path, STORE_FILE) == 0 || strcmp(path, REPAIRS_FILE) == 0;
+}
+
 static int compare_database(struct comparison *c, const struct backup_entry *entry, struct err *e)
 {
     char older[BACKUP_FULL_MAX];

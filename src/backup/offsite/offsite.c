@@ -266,9 +266,10 @@ static int back_up(struct run *run, const struct client_target *server, struct e
     return 0;
 }
 
-int offsite_backup(const struct offsite_target *to, const char *data,
+/* Sets *freed_space if the attempt failed for lack of space and has freed some. */
+static int attempt(const struct offsite_target *to, const char *data,
                    const struct client_target *server, const struct offsite_options *options,
-                   struct offsite_result *out, struct err *e)
+                   struct offsite_result *out, bool *freed_space, struct err *e)
 {
     struct os_stat st;
 
@@ -288,6 +289,9 @@ int offsite_backup(const struct offsite_target *to, const char *data,
     int r = restore_check(data, e);
     r = r != 0 ? r : bucket_open(&run->bucket, to, e);
     r = r != 0 ? r : back_up(run, server, e);
+    if (r == ERR_NO_SPACE && run->copy_dir[0] != '\0') { /* the path is set under the lock */
+        *freed_space = offsite_release_copy(run->copy_dir);
+    }
     if (run->lock >= 0) {
         (void)os_close(run->lock);
     }
@@ -297,4 +301,14 @@ int offsite_backup(const struct offsite_target *to, const char *data,
     bucket_close(run->bucket);
     free(run);
     return r;
+}
+
+int offsite_backup(const struct offsite_target *to, const char *data,
+                   const struct client_target *server, const struct offsite_options *options,
+                   struct offsite_result *out, struct err *e)
+{
+    bool freed_space = false;
+    int r = attempt(to, data, server, options, out, &freed_space, e);
+
+    return freed_space ? attempt(to, data, server, options, out, &freed_space, e) : r;
 }

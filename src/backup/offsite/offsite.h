@@ -81,6 +81,10 @@ enum state_claim { CLAIM_NONE, CLAIM_RESTORED, CLAIM_WROTE };
  * bucket may have been moved; *s then starts afresh. */
 enum state_claim offsite_state_claim(struct offsite_state *s, const uint8_t digest[SHA256_LEN]);
 
+/* ---- release.c ---- */
+/* Removes the data of the local copy, and returns whether it had any. Needs the run's lock. */
+bool offsite_release_copy(const char *copy_dir);
+
 /* ---- health.c ---- */
 /* Adds to *faults, and sets state->read_all after damage. `latest` may be NULL. */
 int offsite_check_health(struct bucket *b, const struct snapshot *latest,
