@@ -2,7 +2,7 @@
  * skipped if its table is missing. */
 #include "backup/summary.h"
 
-#include "events/schema/sql_file.h"
+#include "base/sql_file.h"
 #include "os/file.h"
 #include "store/sql.h"
 #include "store/store.h"

@@ -1,9 +1,9 @@
 /* Compares a range of events with the open losses. */
 #include "pipeline/loss_check.h"
 
+#include "base/sql_file.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/parts/guard.h"
-#include "events/schema/sql_file.h"
 #include "store/queue/delivered.h"
 
 SQL_FILE(loss_check_sql, "src/pipeline/loss_check.sql");

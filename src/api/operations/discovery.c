@@ -3,8 +3,8 @@
  * Both run as project queries. The schema therefore lists every view that projects may read; a new
  * view only needs descriptions for its columns below. */
 #include "api/api.h"
+#include "base/sql_file.h"
 #include "events/clickhouse/statement.h"
-#include "events/schema/sql_file.h"
 #include "json/field.h"
 
 SQL_FILE(discovery_sql, "src/api/operations/discovery.sql");

@@ -4,7 +4,7 @@
 
 #include "api/call.h"
 #include "base/ensure.h"
-#include "events/schema/sql_file.h"
+#include "base/sql_file.h"
 #include "json/read.h"
 
 SQL_FILE(openapi_routes, "src/api/operations/openapi_routes.json");

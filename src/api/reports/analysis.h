@@ -8,7 +8,7 @@
 
 #include "api/query/api_query.h"
 #include "api/reports/filter.h"
-#include "events/schema/sql_file.h"
+#include "base/sql_file.h"
 
 #define ANALYSIS_DAYS_MAX   3660
 #define ANALYSIS_TEXT_BYTES 2048

@@ -2,6 +2,7 @@
 #include "events/reconcile/pass.h"
 #include "store/mutations/suppression.h"
 #include "store/restore/review.h"
+#include "store/sql_parts.h"
 
 SQL_FILE(pass_sqlite_sql, "src/events/reconcile/pass_sqlite.sql");
 
@@ -13,14 +14,9 @@ int pass_each(struct sqlite3 *db, const char *sql, const struct sql_arg *args, s
         {"is newest", .sql = MUTATION_IS_NEWEST}, {"is live", .sql = PROJECT_IS_LIVE("project")},
         {"erased ID", .sql = SUPPRESSED_ID},
         {"physically erased ID", .sql = SUPPRESSED_PHYSICALLY});
-    struct buf text = {0};
 
-    sql_expand(&text, sql, &(struct sql_scope){pass_sqlite_sql, values, NULL});
-    buf_put_char(&text, '\0');
-    int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
-                        : sql_each(db, text.ptr, args, fn, ctx, e);
-    buf_free(&text);
-    return r;
+    return sql_parts_each(db, &(struct sql_scope){pass_sqlite_sql, values, NULL}, sql, args, fn,
+                          ctx, e);
 }
 
 int pass_copy_numbers(void *out, struct sqlite3_stmt *row, struct err *e)

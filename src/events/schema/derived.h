@@ -3,7 +3,7 @@
 #ifndef SCHEMA_DERIVED_H
 #define SCHEMA_DERIVED_H
 
-#include "events/schema/sql_file.h"
+#include "base/sql_file.h"
 
 /* The usual properties come from `properties`, or from their columns. */
 extern const struct sql_scope derived_from_json, derived_from_columns;

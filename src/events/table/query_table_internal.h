@@ -2,9 +2,9 @@
 #ifndef SINK_QUERY_TABLE_INTERNAL_H
 #define SINK_QUERY_TABLE_INTERNAL_H
 
+#include "base/sql_file.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/schema/property_schema.h"
-#include "events/schema/sql_file.h"
 #include "events/table/query_table.h"
 #include "store/projects/control.h"
 

@@ -2,8 +2,8 @@
  *
  * A line "-- name: NAME" begins a part. Other lines that begin with "--" are comments. In a part,
  * {{NAME}} stands for a value that the caller gives, or else for another part. */
-#ifndef SCHEMA_SQL_FILE_H
-#define SCHEMA_SQL_FILE_H
+#ifndef BASE_SQL_FILE_H
+#define BASE_SQL_FILE_H
 
 #include "base/buf.h"
 

@@ -1,5 +1,5 @@
 /* Expands the named parts of a .sql file. */
-#include "events/schema/sql_file.h"
+#include "base/sql_file.h"
 
 #include "base/ensure.h"
 #include "base/text.h"
