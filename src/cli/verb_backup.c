@@ -214,8 +214,8 @@ int verb_backup(int argc, char **argv)
                  "Later runs copy only what is new. They refuse a data directory that belongs to\n"
                  "another instance or has lost data that the latest backup holds.\n"
                  "Exit code 3: the copy or the latest backup is damaged.\n"
-                 "Exit code 4: the backup was made without damaged files, or without the engine's "
-                 "data.\n",
+                 "Exit code 4: the backup is incomplete: it leaves out damaged files or the "
+                 "engine's data.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
