@@ -24,7 +24,9 @@
 #define BACKUP_HEAD_KEY "head.key"
 #define RESTORE_MARKER  "restoring" /* in a data directory: a restore that has not ended */
 
-#define BACKUP_MOVED_HINT "After a move to an external ClickHouse, remove engine/"
+#define BACKUP_ENGINE_HINT                                   \
+    "Retry when the engine runs, or stop the server first. " \
+    "Remove engine/ only after a move to an external ClickHouse"
 
 /* One file of the last backup: what may be kept of it. */
 struct backup_known {

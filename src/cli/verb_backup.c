@@ -124,7 +124,7 @@ static int run(const char *dir, const char *data, const struct client_target *ta
         }
     }
     if (code != EXIT_DONE && b.live && b.engine_error.code == ERR_CONNECT) {
-        output_error(VERB, BACKUP_MOVED_HINT " (docs/operations/clickhouse-copy.md)");
+        output_error(VERB, BACKUP_ENGINE_HINT " (docs/operations/clickhouse-copy.md)");
     }
     if (r != ERR_USAGE && r != ERR_LOCKED) {
         record(&b, started_ms, r != 0 ? e.text : code == EXIT_LEFT_OUT ? left_out : NULL);

@@ -148,8 +148,8 @@ static int make_copy(struct run *run, const struct client_target *server, struct
     backup_free(&run->copy); /* releases its locks, so that a stopped server can start */
     if (r == 0 && strcmp(run->copy.about.engine, "left_out") == 0) {
         return err_set(e, ERR_REFUSED,
-                       "the engine's data cannot be copied (%.160s), so nothing was "
-                       "uploaded. " BACKUP_MOVED_HINT,
+                       "the engine's data cannot be copied (%.140s), so nothing was "
+                       "uploaded. " BACKUP_ENGINE_HINT,
                        run->copy.engine_error.text);
     }
     return r;

@@ -155,7 +155,10 @@ int store_copy(const char *data, const char *name, const char *to, store_copy_pr
         if (deadline_ns == 0) {
             deadline_ns = os_clock_mono_ns() + PATIENCE_NS;
         } else if (os_clock_mono_ns() > deadline_ns) {
-            return err_set(e, ERR_STORE_BUSY, "%s is in use and could not be read", name);
+            return err_set(e, ERR_STORE_BUSY,
+                           "%s is in use and could not be read; if the server keeps restarting, "
+                           "stop it or wait until it stays up, then try again",
+                           name);
         }
         r = os_unlink(to);
         if (r < 0) {

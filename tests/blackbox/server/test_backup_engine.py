@@ -111,7 +111,7 @@ def test_an_engine_that_does_not_answer_is_left_out_loudly_and_copied_without_a_
     server.start()
     report, words = backup(server, place, code=4)
     assert report["engine"] == "left_out" and "the engine's data is NOT in this backup" in words and "no server answers" not in words
-    assert "After a move to an external ClickHouse, remove engine/" in words
+    assert "Retry when the engine runs, or stop the server first. Remove engine/ only after a move" in words
     restored = tallyman("restore", str(place), "--data", str(workdir / "without"))
     assert restored.returncode == 0 and "are not in this backup" in restored.stderr
     assert server.stop() == 0
