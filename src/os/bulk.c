@@ -8,6 +8,7 @@
 
 #include <errno.h>
 #include <sys/param.h>
+#include <sys/statfs.h>
 
 #include "base/ensure.h"
 #include "os/os.h"
@@ -16,6 +17,40 @@
 #define GROW_BELOW_NS   UINT64_C(1200000)
 #define SHRINK_ABOVE_NS UINT64_C(3000000)
 #define SEEK_BYTES      (UINT64_C(16) << 10) /* what one more request to the disk counts as */
+
+/* FUSE and cluster file systems may be on a local disk, so they do not count. */
+static bool is_network_mount(int fd)
+{
+    static const uint32_t types[] = {
+        0x00006969, /* NFS */
+        0xFF534D42, /* SMB 1 */
+        0xFE534D42, /* SMB 2 and 3 */
+        0x00C36400, /* CephFS */
+        0x0BD00BD0, /* Lustre */
+        0x5346414F, /* OpenAFS */
+        0x6B414653, /* kAFS */
+    };
+    struct statfs fs;
+
+    if (fstatfs(fd, &fs) != 0) {
+        return false;
+    }
+    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
+        if ((uint32_t)fs.f_type == types[i]) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Finding the type can take a round trip, so it is done once, and never for a small file. */
+static bool is_paced(struct bulk *b, int fd, uint64_t offset)
+{
+    if (b->mount == BULK_MOUNT_UNKNOWN && offset >= BULK_PIECE_BYTES_MIN) {
+        b->mount = is_network_mount(fd) ? BULK_MOUNT_NETWORK : BULK_MOUNT_LOCAL;
+    }
+    return b->mount != BULK_MOUNT_NETWORK;
+}
 
 static uint64_t piece_bytes(const struct bulk *b)
 {
@@ -86,9 +121,12 @@ int64_t bulk_read(struct bulk *b, int fd, void *p, size_t n, uint64_t offset)
 
     while (done < n) {
         uint64_t at = offset + done;
-        size_t want = MIN(n - done, piece_end(b, at) - at);
+        size_t want = n - done;
 
-        prefetch(b, fd, at);
+        if (is_paced(b, fd, at)) {
+            want = MIN(want, piece_end(b, at) - at);
+            prefetch(b, fd, at);
+        }
         int64_t got = os_pread_full(fd, (char *)p + done, want, at);
         if (got < 0) {
             return got;
@@ -127,6 +165,9 @@ static int write_back_piece(struct bulk *b, int fd, uint64_t to, uint64_t dirty_
     ensure(previous <= from && from < to);
     b->awaited = from;
     b->started = to;
+    if (!is_paced(b, fd, to)) {
+        return 0;
+    }
     measure(b, dirty_bytes);
     int r = os_write_back(fd, from, to - from, false);
     if (r == 0 && previous < from) {
@@ -176,10 +217,12 @@ int bulk_write(struct bulk *b, int fd, const void *p, size_t n, uint64_t offset,
 
     while (r == 0 && done < n) {
         uint64_t at = offset + done;
-        size_t put = 0;
+        size_t want = n - done, put = 0;
 
-        r = os_pwrite_all(fd, (const char *)p + done, MIN(n - done, piece_end(b, at) - at), at,
-                          &put);
+        if (is_paced(b, fd, at)) {
+            want = MIN(want, piece_end(b, at) - at);
+        }
+        r = os_pwrite_all(fd, (const char *)p + done, want, at, &put);
         done += put;
         if (r == 0) {
             r = bulk_write_back(b, fd, offset + done);

@@ -4,6 +4,8 @@
  * two pieces in flight, and sizes them to what the disk completes in a millisecond or two: 256 KiB
  * on a basic cloud volume, and several MiB on a local SSD.
  *
+ * A network mount is not paced. No commit waits there, and two pieces cannot fill a distant link.
+ *
  * Nothing here makes data durable; a writer still syncs. All calls block. */
 #ifndef OS_BULK_H
 #define OS_BULK_H
@@ -21,12 +23,14 @@
  * and files, and keeps the size of its pieces that way. */
 struct bulk {
     /* Set by the caller. */
-    bool uncached; /* finished pieces leave the page cache */
+    bool uncached; /* finished pieces leave the page cache, except unpaced writes */
     uint64_t end;  /* a reader prefetches nothing from this offset on; 0: no limit */
 
     /* A write-back has failed. The kernel reports lost pages only once, so a later sync may succeed
      * without them: treat this as a failed sync. */
     bool lost;
+
+    enum { BULK_MOUNT_UNKNOWN, BULK_MOUNT_LOCAL, BULK_MOUNT_NETWORK } mount;
 
     uint64_t started;   /* the disk was given everything below this offset */
     uint64_t awaited;   /* a writer has waited for everything below this offset */

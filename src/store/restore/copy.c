@@ -66,6 +66,18 @@ static int copy_pages(struct copying *c)
     return store_err(c->e, c->into, "copy the database");
 }
 
+/* No other process uses the copy, so it takes no locks, which an SMB share would refuse. */
+static int open_copy(struct copying *c, const char *to)
+{
+    char uri[VERIFY_PATH_MAX];
+    int r = verify_make_uri(to, "the copy", "?nolock=1", uri, sizeof uri, c->e);
+
+    if (r == 0) {
+        r = db_open(uri, SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI, COPY_KIB, &c->into, c->e);
+    }
+    return r != 0 ? r : db_exec(c->into, COPY_PRAGMAS, c->e);
+}
+
 /* A view, then its pages. 1 (VERIFY_AGAIN): somebody came or went, look anew. */
 static int copy_view(struct copying *c, const char *to)
 {
@@ -73,10 +85,7 @@ static int copy_view(struct copying *c, const char *to)
         SQLITE_OK) {
         return verify_unreadable(c->from, "read the database", c->e);
     }
-    int r = db_open(to, SQLITE_OPEN_READWRITE, COPY_KIB, &c->into, c->e);
-    if (r == 0) {
-        r = db_exec(c->into, COPY_PRAGMAS, c->e);
-    }
+    int r = open_copy(c, to);
     return r == 0 ? copy_pages(c) : r;
 }
 

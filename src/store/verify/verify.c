@@ -361,8 +361,9 @@ static int check_all(struct verify_run *v)
     return r == 0 ? verify_counters(v) : r;
 }
 
-/* file:PATH?readonly_shm=1 with what would be syntax escaped. */
-static int make_uri(const char *path, const char *name, char *out, size_t size, struct err *e)
+/* file:PATH?QUERY with what would be syntax escaped. */
+int verify_make_uri(const char *path, const char *name, const char *query, char *out, size_t size,
+                    struct err *e)
 {
     static const char hex[] = "0123456789ABCDEF";
     struct buf b;
@@ -378,7 +379,7 @@ static int make_uri(const char *path, const char *name, char *out, size_t size, 
             buf_put_char(&b, *p);
         }
     }
-    buf_put_cstr(&b, "?readonly_shm=1");
+    buf_put_cstr(&b, query);
     int r = 0;
     if (!b.failed) {
         memcpy(out, b.ptr, b.len);
@@ -400,7 +401,7 @@ int verify_open_read_only(const char *path, const char *name, struct sqlite3 **o
     if (vfs == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the read-only VFS");
     }
-    int r = make_uri(path, name, uri, sizeof uri, e);
+    int r = verify_make_uri(path, name, "?readonly_shm=1", uri, sizeof uri, e);
     if (r != 0) {
         return r;
     }

@@ -94,6 +94,9 @@ struct verify_run {
 int verify_database(const char *data, const char *name, int (*check)(struct verify_run *run),
                     void *check_ctx, void (*found)(void *ctx, const char *text), void *ctx,
                     struct store_verify_result *out, struct err *e) MUST_CHECK;
+/* Writes SQLite's URI for the path. `query` begins with its question mark. */
+int verify_make_uri(const char *path, const char *name, const char *query, char *out, size_t size,
+                    struct err *e) MUST_CHECK;
 /* A connection that changes nothing, with name for its errors. Close it with sqlite3_close, also
  * when it could not be opened: VERIFY_AGAIN or an ERR_ code. */
 int verify_open_read_only(const char *path, const char *name, struct sqlite3 **out,

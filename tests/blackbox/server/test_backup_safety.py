@@ -212,3 +212,12 @@ def test_verify_names_each_damaged_backup_and_changes_nothing(server, place, wor
     with open(place / "lock", "rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         assert "try again" in run("verify", "--backup", place, code=1).stderr
+
+
+@pytest.mark.no_engine
+def test_the_copy_of_a_database_takes_no_write_lock_which_smb_would_refuse(server, place, workdir):
+    strace = wrapper(workdir / "trace", paths=[str(place / "tree-000001/tallyman.sqlite")], calls="fcntl,pwrite64")
+    subprocess.run([*strace, BINARY, "backup", place, "--data", server.data], capture_output=True,
+                   timeout=HANG_SECONDS, env={**os.environ, **traced()}, check=True)
+    trace = (workdir / "trace").read_text()
+    assert "pwrite64(" in trace and "F_WRLCK" not in trace

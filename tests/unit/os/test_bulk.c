@@ -6,7 +6,9 @@
 
 #include <cmocka.h>
 #include <errno.h>
+#include <linux/magic.h>
 #include <sys/param.h>
+#include <sys/statfs.h>
 
 #include "os/bulk.h"
 #include "os/os.h"
@@ -22,7 +24,19 @@ static struct device {
     uint64_t done_ns[FILE_BYTES / BULK_PIECE_BYTES_MIN];
     unsigned write_backs, failing_write_back;
     int error;
+    uint32_t type; /* of the file system */
+    unsigned type_queries;
+    bool reads_ahead; /* by itself, so that a read needs no request */
 } device;
+
+/* Replaces the C library's function. */
+int fstatfs(int fildes, struct statfs *buf)
+{
+    (void)fildes;
+    *buf = (struct statfs){.f_type = device.type};
+    device.type_queries++;
+    return 0;
+}
 
 static uint64_t fake_clock(void)
 {
@@ -62,7 +76,7 @@ static int64_t fake_pread(int fd, void *p, size_t n, uint64_t offset)
 {
     (void)fd;
     (void)p;
-    return await(offset + n) + (int64_t)n;
+    return (device.reads_ahead ? 0 : await(offset + n)) + (int64_t)n;
 }
 
 static int64_t fake_pwrite(int fd, const void *p, size_t n, uint64_t offset)
@@ -132,6 +146,29 @@ static void every_failed_write_back_is_reported(void **state)
     }
 }
 
+static void only_network_mounts_are_not_paced(void **state)
+{
+    static const struct {
+        uint32_t type;
+        bool paced;
+    } mounts[] = {{NFS_SUPER_MAGIC, false}, {CIFS_SUPER_MAGIC, false}, {SMB2_SUPER_MAGIC, false},
+                  {EXT4_SUPER_MAGIC, true}, {BTRFS_SUPER_MAGIC, true}, {FUSE_SUPER_MAGIC, true}};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof mounts / sizeof *mounts; i++) {
+        device = (struct device){.mb_per_s = 1, .type = mounts[i].type, .reads_ahead = true};
+        assert_int_equal(bulk_write(&(struct bulk){0}, 0, buffer, 4096, 0, NULL), 0);
+        assert_int_equal(device.type_queries, 0);
+        assert_int_equal(bulk_write(&(struct bulk){0}, 0, buffer, MIB, 0, NULL), 0);
+        assert_int_equal(device.requested, mounts[i].paced ? MIB : 0);
+
+        device.requested = 0;
+        assert_int_equal(bulk_read(&(struct bulk){.end = MIB}, 0, buffer, MIB, 0), MIB);
+        assert_int_equal(device.requested, mounts[i].paced ? MIB : 2 * BULK_PIECE_BYTES_MIN);
+        assert_int_equal(device.type_queries, 2);
+    }
+}
+
 int main(void)
 {
     static struct os_table table;
@@ -140,6 +177,7 @@ int main(void)
         cmocka_unit_test(a_distant_file_system_gets_large_pieces),
         cmocka_unit_test(a_slow_sender_causes_no_bursts),
         cmocka_unit_test(every_failed_write_back_is_reported),
+        cmocka_unit_test(only_network_mounts_are_not_paced),
     };
 
     table = os_real;
