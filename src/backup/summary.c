@@ -4,6 +4,7 @@
 
 #include "base/sql_file.h"
 #include "os/file.h"
+#include "store/pipelines/pipelines.h"
 #include "store/sql.h"
 #include "store/store.h"
 
@@ -23,9 +24,10 @@ static int append_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
 static int run(struct sqlite3 *db, const char *sql, const struct sql_arg *args, struct buf *out,
                struct err *e)
 {
+    const struct sql_value *values = SQL_VALUES({"earlier pause", .sql = PIPELINE_EARLIER_PAUSE});
     struct buf text = {0};
 
-    sql_expand(&text, sql, &(struct sql_scope){restore_summary_sql, NULL, NULL});
+    sql_expand(&text, sql, &(struct sql_scope){restore_summary_sql, values, NULL});
     buf_put_char(&text, '\0');
     int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
     if (r == 0) {

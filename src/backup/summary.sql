@@ -85,19 +85,27 @@ SELECT json_group_array(json_object('project', name, 'setting', setting, 'restor
 -- name: live projects
 (SELECT * FROM main.projects WHERE id NOT IN (SELECT project FROM main.project_deletions))
 
+-- The name that a user gave to the pipeline `x`. If the schema has no label, the word refers to `defaults`. Some shells
+-- run a pasted comment, so a name with their special characters is left out.
+-- name: label
+(SELECT (SELECT ' named "' || label || '"' FROM main.pipelines WHERE id = x.id AND label <> '' AND label NOT GLOB '*["$`\!]*')
+ FROM (SELECT '' AS label) defaults)
+
+-- Only a pipeline that was running is resumed; see store/restore/fence.sql.
 -- A pipeline that was deleted later must not start sending again. No time is kept of its deletion, so a restore that
 -- undoes deletions cannot tell whether this is one of them, and leaves the choice to the operator.
 -- name: paused pipelines
 INSERT INTO paused
-SELECT printf('%s of %s%s', iif(kind = 's3', 'an export', 'a webhook'), project, CASE
-    WHEN NOT deleted THEN ''
-    WHEN :undoes_deletions THEN ', which was deleted later: resume or delete it yourself'
-    ELSE ', which was deleted later' END),
-  CASE WHEN NOT deleted THEN printf('pipeline resume %s %s --reviewed%s', project, name, iif(kind = 's3', ' --adopt', ''))
-    WHEN :undoes_deletions THEN printf('pipeline show %s %s', project, name)
-    ELSE printf('pipeline delete %s %s', project, name) END
+SELECT printf('%s of %s%s%s%s', iif(kind = 's3', 'an export', 'a webhook'), project, named,
+    ', which stays paused (' || earlier_pause || ')',
+    CASE WHEN NOT deleted THEN ''
+      WHEN :undoes_deletions THEN ', which was deleted later: resume or delete it yourself'
+      ELSE ', which was deleted later' END),
+  CASE WHEN deleted AND NOT :undoes_deletions THEN printf('pipeline delete %s %s', project, name)
+    WHEN deleted OR earlier_pause IS NOT NULL THEN printf('pipeline show %s %s', project, name)
+    ELSE printf('pipeline resume %s %s --reviewed%s', project, name, iif(kind = 's3', ' --adopt', '')) END
 FROM (
-  SELECT x.id, x.kind, x.name, p.name AS project,
+  SELECT x.id, x.kind, x.name, p.name AS project, {{label}} AS named, {{earlier pause}} AS earlier_pause,
     (p.name, p.created_ms) IN (SELECT name, created_ms FROM live WHERE side = 'newer')
       AND 'pipelines[' || x.name || ']' NOT IN (SELECT place FROM cells WHERE side = 'newer') AS deleted
   FROM main.pipelines x JOIN {{live projects}} p ON p.id = x.project)

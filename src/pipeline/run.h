@@ -12,11 +12,6 @@
 
 #define PIPELINE_SECRETS_MAX    4
 #define PIPELINE_BACKOFF_MAX_MS 3600000
-/* For a row of `pipelines` with a grant_key. */
-#define PIPELINE_GRANT_HOLDS                                          \
-    "(SELECT revoked_ms IS NULL FROM keys WHERE keys.id = grant_key)" \
-    " AND (source_key = 0 OR source_key IN (SELECT id FROM keys))"
-
 struct pipeline_run {
     struct pipelines *all;
     struct sqlite3 *db;        /* read-only */

@@ -314,7 +314,7 @@ MUTANTS = [
      [("src/pipeline/relay_http.c", "a->pinned == NULL && !check_address", "a->pinned != NULL && !check_address")],
      ["webhook rights"]),
     ("webhook-outlives-its-key", "a pipeline keeps sending after its creator's key is revoked",
-     [("src/pipeline/run.h", "SELECT revoked_ms IS NULL FROM keys", "SELECT 1 FROM keys")], ["webhook rights"]),
+     [("src/store/pipelines/pipelines.h", "SELECT revoked_ms IS NULL FROM keys", "SELECT 1 FROM keys")], ["webhook rights"]),
     ("webhook-source-scope-unchecked", "a key that cannot read events can have them sent",
      [("src/api/operations/pipelines.c", "auth_check_scopes(&reader, scope, e)", "0")], ["webhook rights"]),
     # ---- the group commit ----

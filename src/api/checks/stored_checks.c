@@ -45,6 +45,7 @@ struct check {
     " last_error FROM deliveries WHERE " deliveries ") t CROSS JOIN packages USING (package_id)"   \
     " WHERE ?1 IN ('', t.project) GROUP BY t.project"
 
+// clang-format off
 static const struct check checks[] = {
     {{"engine_events_lost", "Delivered events are missing or damaged", MISSING_REMEDY, true},
      QUEUE,
@@ -100,7 +101,8 @@ static const struct check checks[] = {
       false},
      QUEUE,
      SCOPES_PIPELINE_STATUS,
-     PIPELINES("paused NOT IN ('', '" PAUSED_BY_REQUEST "')", "' (' || paused || ')'")},
+     PIPELINES("ifnull(" PIPELINE_EARLIER_PAUSE ", paused) NOT IN ('', '" PAUSED_BY_REQUEST "')",
+               "printf(' (%s%s)', paused, ', and before that ' || " PIPELINE_EARLIER_PAUSE ")")},
     {{"dead_letters", "A webhook has items that its receiver refused",
       "See `tallyman dead-letters list PROJECT ID`. Fix the receiver and retry them, or discard "
       "them.",
@@ -108,7 +110,6 @@ static const struct check checks[] = {
      QUEUE,
      SCOPES_PIPELINE_STATUS,
      PIPELINES("EXISTS(SELECT 1 FROM dead_letters WHERE pipeline = t.id)", "''")},
-    // clang-format off
     {{"event_retention_held", "An event retention is waiting for an export",
       "Let the export finish; `tallyman pipeline show PROJECT ID` says what delays it. Or run "
       "`tallyman pipeline delete PROJECT ID`, and the events are deleted without being exported.",
@@ -131,7 +132,6 @@ static const struct check checks[] = {
                  " name, " DAYS_IN_WORDS ") AS detail FROM (" EXPIRED_WEBHOOK_DAYS ")"
                  " JOIN pipelines ON id = pipeline GROUP BY id)")
      " GROUP BY p.name"},
-    // clang-format on
     {{"files_parked", "Files are parked, and are not retried",
       "Fix the cause that `tallyman park list` shows for each, then run `tallyman park retry "
       "--all`.",
@@ -165,6 +165,7 @@ static const struct check checks[] = {
      " FROM (SELECT count(*) AS n FROM holds WHERE until_ms > 1000 * unixepoch())"
      " WHERE ?1 = '' AND n >= 64"},
 };
+// clang-format on
 _Static_assert(DELIVERY_HOLDS_MAX == 64, "the query of files_held has this limit");
 #define CHECKS (sizeof checks / sizeof *checks)
 

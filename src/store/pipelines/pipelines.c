@@ -1,9 +1,6 @@
 /* Reads and writes rows of `pipelines`. A trigger removes the rows that depend on a deleted one. */
 #include "store/pipelines/pipelines.h"
 
-#include <errno.h>
-#include <stdio.h>
-
 #include "os/os.h"
 #include "store/restore/review.h"
 
@@ -127,44 +124,4 @@ int pipeline_delete(struct sqlite3 *db, int64_t id, struct err *e)
 
     return r != 0 ? r
                   : sql_run(db, "DELETE FROM pipelines WHERE id = ?1", SQL_ARGS(SQL_INT(id)), e);
-}
-
-/* A backup copies delivery.sqlite first, so a cursor on its feed can be ahead of the restored feed,
- * which will give those numbers to other files. For the format, see
- * pipeline/source_artifacts.c. */
-static int rewind_to_feed(struct sqlite3 *db, const char *data, struct err *e)
-{
-    char path[4400];
-    struct os_stat st;
-
-    (void)snprintf(path, sizeof path, "%s/delivery.sqlite", data);
-    if (os_stat(path, &st) == -ENOENT) {
-        return 0;
-    }
-    int r = sql_run(db, "ATTACH ?1 AS files", SQL_ARGS(SQL_CSTR(path)), e);
-    if (r != 0) {
-        return r;
-    }
-    return db_exec(
-        db,
-        "UPDATE pipelines SET cursor = min(cursor, printf('%s-%012d-99999999', f.id, last))"
-        " FROM files.feed f WHERE source = 'artifacts' AND substr(cursor, 1, 16) = f.id;"
-        "UPDATE webhooks SET batch_end = ''"
-        " WHERE pipeline IN (SELECT id FROM pipelines WHERE source = 'artifacts');"
-        "DETACH files",
-        e);
-}
-
-int pipelines_fence(struct sqlite3 *db, const char *data, struct err *e)
-{
-    int64_t found;
-    int r = db_number(db, "SELECT 1 FROM sqlite_master WHERE name = 'pipelines'", 0, &found, e);
-
-    if (r != 0 || found == 0) {
-        return r;
-    }
-    r = db_exec(db, "UPDATE pipelines SET paused = '" PAUSED_RESTORED "'", e);
-    r = r != 0 ? r
-               : db_number(db, "SELECT 1 FROM pipelines WHERE source = 'artifacts'", 0, &found, e);
-    return r != 0 || found == 0 ? r : rewind_to_feed(db, data, e);
 }

@@ -16,6 +16,18 @@
 #define PAUSED_GRANT_REVOKED   "grant_revoked"
 #define PAUSED_KEY_UNAVAILABLE "key_unavailable"
 
+/* Begins the error of a restored pipeline that was not running. The earlier reason follows. */
+#define PAUSED_EARLIER "paused before the restore: "
+/* An SQL expression on a row of pipelines: that reason, or NULL. */
+#define PIPELINE_EARLIER_PAUSE                                                 \
+    "iif(paused = '" PAUSED_RESTORED "' AND error GLOB '" PAUSED_EARLIER "*'," \
+    " replace(error, '" PAUSED_EARLIER "', ''), NULL)"
+
+/* For a row of `pipelines` with a grant_key. */
+#define PIPELINE_GRANT_HOLDS                                          \
+    "(SELECT revoked_ms IS NULL FROM keys WHERE keys.id = grant_key)" \
+    " AND (source_key = 0 OR source_key IN (SELECT id FROM keys))"
+
 struct pipeline {
     int64_t id, project, version, created_ms;
     int64_t grant_key;  /* the creator's row in `keys`; 0 for the Unix socket */
@@ -45,8 +57,6 @@ int pipeline_save(struct sqlite3 *db, const struct pipeline *p, struct err *e) M
 /* Writes paused, error and the attempt counters, unless the version has changed. */
 int pipeline_save_health(struct sqlite3 *db, const struct pipeline *p, struct err *e) MUST_CHECK;
 int pipeline_delete(struct sqlite3 *db, int64_t id, struct err *e) MUST_CHECK;
-/* Pauses every pipeline of a restored database, which may have an older schema. */
-int pipelines_fence(struct sqlite3 *db, const char *data, struct err *e) MUST_CHECK;
 
 #define SQL_CSTR(value) SQL_TEXT(slice_cstr(value))
 

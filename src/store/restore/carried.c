@@ -8,6 +8,7 @@
 #include "store/mutations/suppression.h"
 #include "store/mutations/user_erasure.h"
 #include "store/projects/project_deletion.h"
+#include "store/restore/fence.h"
 #include "store/schema.h"
 
 #define CACHE_KIB 4096
@@ -128,6 +129,7 @@ static int carry_keys(const char *path, const char *newer, struct carried *out, 
         out->keys = sqlite3_total_changes64(db);
         r = add_public_keys(db, out, e);
     }
+    r = r != 0 ? r : pipelines_carry_pauses(db, e);
     if (r == 0) {
         (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);
         r = db_number(db,

@@ -8,9 +8,9 @@
 #include <stdio.h>
 
 #include "os/os.h"
-#include "store/pipelines/pipelines.h"
 #include "store/projects/console_sessions.h"
 #include "store/replication/node_state.h"
+#include "store/restore/fence.h"
 #include "store/restore/review.h"
 #include "store/sql.h"
 #include "store/verify/verify_internal.h"

@@ -147,3 +147,47 @@ def test_a_backup_with_an_older_schema_is_compared(make_server, workdir, release
     back_up()
     assert [(project, setting, newest) for project, setting, _, newest in differences(workdir, "older")] == [
         ("shop", "project_time_zones.zone", "Asia/Kathmandu")]
+
+
+def pipeline_steps(workdir, name, *args):
+    """The subcommand and the description of each listed pipeline, oldest first."""
+    steps = json.loads(restore(workdir, name, "--json", *args))["paused"]
+    return [(step["command"].split()[2], step["what"]) for step in steps if " pipeline " in step["command"]]
+
+
+@pytest.mark.no_engine
+def test_only_pipelines_that_were_running_with_a_valid_key_are_resumed(start, receiver, workdir):  # noqa: F811
+    client = Client(start())
+    _, back_up = commands(client.server, workdir)
+    scopes = ["projects:admin", "query:read"]
+    valid, revoked = (client.request("POST", "keys", {"kind": "service", "name": name, "scopes": scopes}).json
+                      for name in ("staff", "contractor"))
+    running = Hook(client, receiver.url, valid["token"], name="$(id)")
+    paused = Hook(client, receiver.url, name="crm")
+    contractor = Hook(client, receiver.url, revoked["token"])
+    back_up()
+    paused.do("pause")
+    contractor.do("pause")  # so that it cannot notice the revocation itself
+    client.request("DELETE", f"keys/{revoked['id']}")
+    back_up()
+    assert client.server.stop() == 0
+
+    what = f"a webhook of {client.name}"
+    stopped = [("show", f'{what} named "crm", which stays paused (requested)'),
+               ("show", f"{what}, which stays paused (grant_revoked)")]
+    assert pipeline_steps(workdir, "older", "--number", "1") == [("resume", what), *stopped]
+    assert pipeline_steps(workdir, "new") == [("resume", what), *stopped]
+
+    client.server = start(name="new")
+    _, back_up = commands(client.server, workdir)
+    assert [hook.show()["reason"] for hook in (running, paused, contractor)] == ["restored"] * 3
+    assert contractor.show()["error"] == "paused before the restore: grant_revoked"
+    back_up()
+    assert pipeline_steps(workdir, "twice") == [("show", f"{what}, which stays paused (restored)"), *stopped]
+
+    running.do("resume", reviewed=True)
+    problems = {p["code"]: p["detail"] for p in client.request("GET", "/api/v1/status").json["problems"]}
+    assert problems["pipeline_halted"].endswith(f"{contractor.show()['id']} (restored, and before that grant_revoked)")
+    assert paused.do("resume", reviewed=True)["error"] is None
+    back_up()
+    assert [command for command, _ in pipeline_steps(workdir, "resumed")] == ["resume", "resume", "show"]
