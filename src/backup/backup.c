@@ -326,6 +326,7 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     *b = (struct backup){
         .data = data, .data_fd = -1, .dir_fd = -1, .target = *target, .options = *options};
     b->list.fd = -1;
+    b->about.started_ms = os_clock_real_ms();
     progress_start_silent(&b->progress, "backup", 0, 0);
     disk_reserve_attach(data, 0); /* until a running server reports its own */
     int r = restore_check(data, e);

@@ -243,6 +243,7 @@ struct restore_result {
     uint64_t files, bytes;
     int64_t pending_mutations;
     uint64_t newest; /* the number of a newer backup at the same place, or 0 */
+    uint64_t newest_started_ms;
     char newest_made_at[TIMEFMT_MS_LEN + 1];
     struct carried carried;
     struct restore_summary summary; /* the caller frees it, also after a failure */

@@ -115,6 +115,9 @@ static void put_about(struct buf *b, const struct backup_about *a)
     jw_uint(b, "file_count", a->files);
     jw_uint(b, "bytes", a->bytes);
     jw_cstr(b, "engine", a->engine);
+    if (a->started_ms != 0) {
+        jw_uint(b, "started_ms", a->started_ms);
+    }
     if (a->keep > 1) {
         jw_uint(b, "keep", a->keep);
     }
@@ -280,6 +283,7 @@ static bool get_about(struct slice object, struct backup_about *a)
     a->held.elsewhere =
         json_member(object, SLICE("events_elsewhere"), &flag) && slice_eq(flag, SLICE("true"));
     (void)json_field_u64(object, "keep", &a->keep); /* these are optional */
+    (void)json_field_u64(object, "started_ms", &a->started_ms);
     (void)json_field_u64(object, "captured_events", &a->captured);
     (void)json_field_u64(object, "replaced_ms", &a->replaced_ms);
     (void)json_field_u64(object, "replaced_first", &a->replaced_first);
@@ -287,7 +291,7 @@ static bool get_about(struct slice object, struct backup_about *a)
     (void)json_field_u64(object, "file_violations", &a->file_violations);
     (void)json_field_u64(object, "losses", &a->losses);
     (void)json_field_u64(object, "last_intact", &a->last_intact);
-    return json_field_u64(object, "number", &a->number) &&
+    return a->started_ms < TIMEFMT_MS_END && json_field_u64(object, "number", &a->number) &&
            get_text(object, "tree", a->tree, sizeof a->tree) && tree_ok(a->tree) &&
            get_text(object, "made_at", a->made_at, sizeof a->made_at) &&
            get_text(object, "made_by", a->version, sizeof a->version) && get_position(object, a) &&

@@ -37,6 +37,8 @@ struct backup_held {
 struct backup_about {
     uint64_t number;            /* 1, 2, ... */
     char tree[BACKUP_TREE_MAX]; /* the folder beside backup.json that holds the files */
+    /* It holds everything from before its start, and nothing from after made_at. */
+    uint64_t started_ms; /* 0 in lists up to 0.6.0 */
     char made_at[TIMEFMT_MS_LEN + 1];
     char version[80]; /* of the program */
     bool empty;       /* the position: no event yet, */

@@ -248,6 +248,7 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
         out->unreviewed = why;
     }
     out->newest = newest->number;
+    out->newest_started_ms = c.about.started_ms;
     memcpy(out->newest_made_at, c.about.made_at, sizeof out->newest_made_at);
     if (r == 0 && c.database[0] != '\0' && !os_is_missing(data, STORE_FILE)) {
         r = store_carry_decisions(data, c.database, &out->carried, e);

@@ -1,6 +1,8 @@
 /* The commands and their comments can be pasted into a shell as they are. */
 #include "cli/restore_summary.h"
 
+#include <stdio.h>
+
 #include "base/text.h"
 #include "term/output.h"
 #include "json/read.h"
@@ -101,6 +103,7 @@ void restore_summary_put_json(struct buf *out, const struct restore_result *resu
     bool known = result->summary.compared || is_newest(result);
 
     jw_cstr(out, "made_at", result->about.made_at);
+    jw_time(out, "started_at", (int64_t)result->about.started_ms);
     jw_raw(out, "differences", known ? array_in(&result->summary.differences) : SLICE("null"));
     jw_array(out, "paused");
     put_steps(out, result, data);
@@ -180,13 +183,26 @@ static void print_field(const char *prefix, struct slice step, const char *name)
     print_line(&line);
 }
 
+const char *restore_describe_start(char out[RESTORE_START_BYTES], uint64_t started_ms,
+                                   const char *made_at)
+{
+    if (started_ms != 0) {
+        timefmt_ms(out, started_ms);
+    } else {
+        (void)snprintf(out, RESTORE_START_BYTES, "the start of the backup that ended at %s",
+                       made_at);
+    }
+    return out;
+}
+
 void restore_summary_print(const struct restore_result *result, const char *data)
 {
     struct buf steps = {0};
     struct slice step;
+    char start[RESTORE_START_BYTES];
 
-    output_printf("\nThe data is from %s. Anything accepted later is missing.\n",
-                  result->about.made_at);
+    output_printf("\nThe data is from %s. Anything accepted later may be missing.\n",
+                  restore_describe_start(start, result->about.started_ms, result->about.made_at));
     print_differences(result);
     output_printf("These are paused. Stop the original server, start this one, then run:\n");
     buf_put_char(&steps, '[');

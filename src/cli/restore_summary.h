@@ -9,4 +9,9 @@ void restore_summary_print(const struct restore_result *result, const char *data
 void restore_summary_put_json(struct buf *out, const struct restore_result *result,
                               const char *data);
 
+/* Describes the time up to which a backup is complete, and returns `out`. */
+#define RESTORE_START_BYTES 80
+const char *restore_describe_start(char out[RESTORE_START_BYTES], uint64_t started_ms,
+                                   const char *made_at);
+
 #endif

@@ -50,6 +50,7 @@ static void report_decisions(const struct restore_result *t, uint64_t undo_from_
 {
     const struct carried *c = &t->carried;
     bool complete = t->newest != 0 && t->unreviewed.code == 0;
+    char start[RESTORE_START_BYTES];
 
     if (complete || c->keys + c->events + c->ids + c->payloads != 0) {
         output_error(VERB,
@@ -91,7 +92,8 @@ static void report_decisions(const struct restore_result *t, uint64_t undo_from_
     output_error(VERB,
                  "corrections, deletions, erasures and key revocations made after %s are not in "
                  "this backup; repeat them",
-                 complete ? t->newest_made_at : t->about.made_at);
+                 complete ? restore_describe_start(start, t->newest_started_ms, t->newest_made_at)
+                          : restore_describe_start(start, t->about.started_ms, t->about.made_at));
 }
 
 static int run(const char *dir, const struct offsite_target *bucket, uint64_t number,

@@ -126,6 +126,14 @@ static int record_origin(void *ctx, const char *data, struct err *e)
     return r != 0 ? r : offsite_state_save(&state, e);
 }
 
+/* Lists up to 0.6.0 lack the start, but their snapshots have it. */
+static void fill_start(uint64_t *started_ms, const struct snapshot *s)
+{
+    if (*started_ms == 0 && s->started_ms < TIMEFMT_MS_END) {
+        *started_ms = s->started_ms;
+    }
+}
+
 int offsite_restore(const struct offsite_target *from, uint64_t number, const char *data,
                     const struct restore_options *options, struct restore_result *out,
                     struct err *e)
@@ -144,6 +152,8 @@ int offsite_restore(const struct offsite_target *from, uint64_t number, const ch
         struct offsite_newest newest;
         offsite_newest_open(&newest, d.bucket, number);
         r = restore_run_from(&source, &newest.backup, data, options, out, e);
+        fill_start(&out->about.started_ms, &d.snapshot);
+        fill_start(&out->newest_started_ms, &newest.snapshot);
         offsite_newest_close(&newest);
         out->about.number = about.number;
     }

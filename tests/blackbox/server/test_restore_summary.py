@@ -9,7 +9,7 @@ from conftest import BINARY, tallyman
 from mutation_client import Client
 from test_webhooks import Hook, receiver, start  # noqa: F401 (fixtures)
 from upgrade.upgrade_support import unpack
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -139,7 +139,7 @@ def test_a_pipeline_that_was_deleted_later_is_not_resumed(start, receiver, workd
 @pytest.mark.parametrize("release", ["20aeac3", "17d18e1b"])
 def test_a_backup_with_an_older_schema_is_compared(make_server, workdir, release):
     unpack(release, workdir)
-    restore(workdir, "upgraded")
+    assert "from the start of the backup that ended at 2" in restore(workdir, "upgraded")
     server = make_server(name="upgraded")
     cli, back_up = commands(server, workdir)
     cli("project set shop --timezone Asia/Kathmandu")
@@ -191,3 +191,21 @@ def test_only_pipelines_that_were_running_with_a_valid_key_are_resumed(start, re
     assert paused.do("resume", reviewed=True)["error"] is None
     back_up()
     assert [command for command, _ in pipeline_steps(workdir, "resumed")] == ["resume", "resume", "show"]
+
+
+@pytest.mark.no_engine
+def test_the_printed_time_is_the_start_of_the_backup(server, workdir):
+    socket = server.data / "tallyman.sock"
+    hidden = socket.rename(server.data / "hidden")  # the backup waits for it
+    command = [BINARY, "backup", workdir / "backup", "--data", server.data, "--retry", str(int(HANG_SECONDS))]
+    with subprocess.Popen(command) as process:
+        wait_for((workdir / "backup/backup.json.tmp").exists)
+        during = datetime.datetime.now(datetime.timezone.utc).isoformat(timespec="milliseconds")[:23] + "Z"
+        hidden.rename(socket)
+        assert process.wait(HANG_SECONDS) == 0
+
+    report = json.loads(restore(workdir, "json", "--json"))
+    assert report["started_at"] <= during <= report["made_at"]
+    result = tallyman("restore", workdir / "backup", "--data", workdir / "text")
+    assert f"The data is from {report['started_at']}." in result.stdout
+    assert f"made after {report['started_at']} " in result.stderr
