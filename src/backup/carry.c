@@ -14,6 +14,7 @@
 #include "history/journal/seal/segment.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "store/verify/verify.h"
 
 #define SCRATCH_DIR "newest-backup"
 
@@ -236,6 +237,20 @@ static int mark_unreviewed(const struct carry *c, struct err *e)
     return os_replace_in(c->data, UNREVIEWED_FILE, slice_cstr(text), e);
 }
 
+static void ignore_violation(void *ctx, const char *text)
+{
+    (void)ctx;
+    (void)text;
+}
+
+static bool has_intact_database(const char *data)
+{
+    struct store_verify_result result;
+
+    return store_verify(data, ignore_violation, NULL, &result, &(struct err){0}) == 0 &&
+           result.violations == 0;
+}
+
 int carry_forward(const char *data, const struct newest_backup *newest, uint64_t undo_from_ms,
                   struct restore_result *out, struct err *e)
 {
@@ -254,8 +269,11 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
         r = store_carry_decisions(data, c.database, &out->carried, e);
     }
     if (r == ERR_REFUSED) {
-        out->unreviewed = *e;
         buf_clear(&c.erased);
+    }
+    /* An incremental backup may hold a damaged database, which must not block the older ones. */
+    if (r == ERR_REFUSED || (r == ERR_CORRUPT && has_intact_database(data))) {
+        out->unreviewed = *e;
         c.database[0] = '\0';
         r = 0;
     }

@@ -9,14 +9,27 @@
 #include "cli/verbs.h"
 #include "term/output.h"
 
-struct listing {
-    bool json, damaged;
+struct listed {
+    uint64_t number; /* 0: the latest, whose list is unreadable */
+    struct backup_about about;
+    bool verified; /* completely, when it was made */
+    int result;    /* of reading its list */
 };
 
-/* `r` is the result of reading the list. A number of 0 is the latest. */
-static int print_backup(struct listing *l, uint64_t number, const struct backup_about *a, int r,
-                        const struct err *e)
+/* Called for each backup, newest first. Returns 0 to continue, 1 to stop, or an error. */
+typedef int listed_fn(void *ctx, const struct listed *backup, const struct err *e);
+
+struct listing {
+    bool json, is_bucket, damaged;
+};
+
+static int print_backup(void *ctx, const struct listed *backup, const struct err *e)
 {
+    struct listing *l = ctx;
+    const struct backup_about *a = &backup->about;
+    uint64_t number = backup->number;
+    int r = backup->result;
+
     if (r == ERR_CORRUPT && number == 0) {
         output_error("restore", "the latest backup: %s", e->text);
     } else if (r == ERR_CORRUPT) {
@@ -43,29 +56,36 @@ static int print_backup(struct listing *l, uint64_t number, const struct backup_
             output_printf("%s", l->json ? ",\"events_elsewhere\":true"
                                         : ", without the events in an external ClickHouse");
         }
-        output_printf("%s\n", l->json ? "}" : "");
+        if (l->json) {
+            output_printf(",\"verified\":%s}\n", backup->verified ? "true" : "false");
+        } else { /* only a bucket has backups that skip the verification */
+            output_printf("%s\n", l->is_bucket && backup->verified ? ", verified" : "");
+        }
     }
     l->damaged = l->damaged || r == ERR_CORRUPT;
     return r == ERR_CORRUPT ? 0 : r;
 }
 
-static int list_directory(struct listing *l, const char *dir, struct err *e)
+static int list_directory(const char *dir, listed_fn *fn, void *ctx, struct err *e)
 {
     uint64_t number = 0;
     int r;
 
     do {
-        struct backup_about about = {0};
+        struct listed backup = {0};
 
-        r = backup_each_entry(dir, number, &about, NULL, NULL, e);
-        number = r == 0 ? about.number : number;
-        r = print_backup(l, number, &about, r, e);
+        backup.result = backup_each_entry(dir, number, &backup.about, NULL, NULL, e);
+        number = backup.result == 0 ? backup.about.number : number;
+        backup.number = number;
+        backup.verified =
+            backup.about.file_violations == 0 && strcmp(backup.about.engine, "left_out") != 0;
+        r = fn(ctx, &backup, e);
         r = r != 0 ? r : backup_find_older(dir, number != 0 ? number : UINT64_MAX, &number, e);
     } while (r == 0 && number != 0);
     return r;
 }
 
-static int list_bucket(struct listing *l, const struct offsite_target *target, struct err *e)
+static int list_bucket(const struct offsite_target *target, listed_fn *fn, void *ctx, struct err *e)
 {
     struct snapshot_numbers all = {0};
     struct bucket *bucket = NULL;
@@ -76,12 +96,13 @@ static int list_bucket(struct listing *l, const struct offsite_target *target, s
         r = err_set(e, ERR_NOT_FOUND, "%.200s has no backup", target->url);
     }
     for (size_t i = 0; r == 0 && i < all.count; i++) {
-        struct backup_about about = {0};
+        struct listed backup = {.number = all.items[i]};
         struct snapshot s;
 
-        r = snapshot_get(bucket, all.items[i], &s, e);
-        r = r != 0 ? r : backup_each_listed(s.list, &about, NULL, NULL, e);
-        r = r == ERR_NOT_FOUND ? 0 : print_backup(l, all.items[i], &about, r, e); /* just expired */
+        r = snapshot_get(bucket, backup.number, &s, e);
+        backup.result = r != 0 ? r : backup_each_listed(s.list, &backup.about, NULL, NULL, e);
+        backup.verified = s.verified == backup.number;
+        r = r == ERR_NOT_FOUND ? 0 : fn(ctx, &backup, e); /* just expired */
         snapshot_free(&s);
     }
     free(all.items);
@@ -89,15 +110,56 @@ static int list_bucket(struct listing *l, const struct offsite_target *target, s
     return r;
 }
 
+static int each_backup(const char *dir, const struct offsite_target *bucket, listed_fn *fn,
+                       void *ctx, struct err *e)
+{
+    return bucket->url != NULL ? list_bucket(bucket, fn, ctx, e) : list_directory(dir, fn, ctx, e);
+}
+
 int restore_list(const char *dir, const struct offsite_target *bucket, bool json)
 {
-    struct listing l = {.json = json};
+    struct listing l = {.json = json, .is_bucket = bucket->url != NULL};
     struct err e = {0};
-    int r = bucket->url != NULL ? list_bucket(&l, bucket, &e) : list_directory(&l, dir, &e);
+    int r = each_backup(dir, bucket, print_backup, &l, &e);
 
     if (r != 0) {
         output_error("restore", "%s", e.text);
         return backup_exit_code(r);
     }
     return l.damaged ? EXIT_VIOLATION : EXIT_DONE;
+}
+
+struct search {
+    uint64_t failed; /* 0: the latest */
+    bool past_latest;
+};
+
+/* Looks only at older backups, so that following the advice never leads in a circle. */
+static int suggest_if_verified(void *ctx, const struct listed *backup, const struct err *e)
+{
+    struct search *search = ctx;
+
+    (void)e;
+    if (backup->result != 0 && backup->result != ERR_CORRUPT) {
+        return backup->result;
+    }
+    bool is_older = search->failed == 0 ? search->past_latest : backup->number < search->failed;
+    search->past_latest = true;
+    if (!is_older || backup->result != 0 || !backup->verified) {
+        return 0;
+    }
+    output_error("restore",
+                 "the newest verified backup before this one is %" PRIu64 ", of %s. Restore it "
+                 "into an empty directory with --number %" PRIu64 ", or see --list for others",
+                 backup->number, backup->about.made_at, backup->number);
+    return 1;
+}
+
+void restore_suggest_verified(const char *dir, const struct offsite_target *bucket, uint64_t failed)
+{
+    struct search search = {.failed = failed};
+
+    if (each_backup(dir, bucket, suggest_if_verified, &search, &(struct err){0}) == 0) {
+        output_error("restore", "no verified backup precedes this one; --list shows all backups");
+    }
 }

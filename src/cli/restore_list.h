@@ -6,5 +6,8 @@
 
 /* Prints one line for each, newest first. Returns the exit code. */
 int restore_list(const char *dir, const struct offsite_target *bucket, bool json);
+/* Names a backup to use instead of the damaged one, whose number is 0 if it is the latest. */
+void restore_suggest_verified(const char *dir, const struct offsite_target *bucket,
+                              uint64_t failed);
 
 #endif

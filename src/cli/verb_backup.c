@@ -175,6 +175,7 @@ static int dispatch(const char *location, struct request *q)
                    : EXIT_USAGE;
     }
     q->offsite.options.replace = q->local.replace;
+    q->offsite.options.scheduled = q->offsite.every_s != 0;
     q->offsite.target.retry_s = q->server.retry_s;
     return backup_offsite(&q->offsite, data, &q->server, q->json);
 }

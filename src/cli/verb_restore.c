@@ -107,6 +107,9 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
                                 : restore_run(dir, number, data, how, &result, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);
+        if (r == ERR_CORRUPT) {
+            restore_suggest_verified(dir, bucket, number);
+        }
         summary_free(&result.summary);
         return backup_exit_code(r);
     }

@@ -106,6 +106,21 @@ static int list_other(struct report *report, uint64_t number, struct err *e)
     return r == ERR_NOT_FOUND ? 0 : r; /* it has just expired */
 }
 
+/* Checksums show that the bucket has what was uploaded, but not that it was intact then. */
+static void note_if_unverified(struct bucket *bucket, uint64_t number)
+{
+    struct snapshot s;
+
+    if (snapshot_get(bucket, number, &s, &(struct err){0}) == 0 && s.verified != number) {
+        output_error(
+            "verify",
+            "only the checksums of backup %llu were checked. `tallyman restore --verify` "
+            "checks its contents, and `tallyman restore --list` marks the verified backups",
+            (unsigned long long)number);
+    }
+    snapshot_free(&s);
+}
+
 static int verify_bucket(const struct offsite_target *target, uint64_t number,
                          struct report *report, struct err *e)
 {
@@ -114,6 +129,9 @@ static int verify_bucket(const struct offsite_target *target, uint64_t number,
     int r = bucket_open(&report->bucket, target, e);
 
     r = r != 0 ? r : verify_one(NULL, &number, report, e);
+    if (r == 0 && !report->damaged) {
+        note_if_unverified(report->bucket, number);
+    }
     r = r != 0 || !list ? r : snapshot_list(report->bucket, &all, e);
     for (size_t i = 0; r == 0 && i < all.count; i++) {
         r = all.items[i] == number ? 0 : list_other(report, all.items[i], e);

@@ -82,6 +82,20 @@ static int check_resumed(const struct run *run, struct err *e)
                                 run->bucket->url);
 }
 
+/* The backup of a stopped server is often its last, as before a move. A schedule is exempt, because
+ * the server cannot start during a run, and full runs could follow each other without a gap. */
+static bool may_be_final(const struct run *run)
+{
+    if (run->options->scheduled) {
+        return false;
+    }
+    int lock = backup_lock_shared(run->data); /* a server holds this lock */
+    if (lock >= 0) {
+        (void)os_close(lock);
+    }
+    return lock != -EWOULDBLOCK;
+}
+
 /* A fault stays listed until a full run no longer finds it. */
 static int plan_run(struct run *run, const struct snapshot *ours, struct err *e)
 {
@@ -93,7 +107,7 @@ static int plan_run(struct run *run, const struct snapshot *ours, struct err *e)
                  name_set_load(&run->expected, state->dir, state->names_file);
 
     out->full = !known || run->options->replace || out->faults != 0 || state->read_all ||
-                now_ms < state->full_ms ||
+                may_be_final(run) || now_ms < state->full_ms ||
                 now_ms - state->full_ms >= run->options->verify_every_s * 1000;
     if (!out->full) {
         run->used = run->expected;

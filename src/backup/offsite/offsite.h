@@ -16,6 +16,7 @@ struct offsite_options {
     uint64_t verify_every_s; /* between full runs */
     uint64_t keep_days;      /* used if keep_days_given; else that of the latest backup */
     bool keep_days_given, replace;
+    bool scheduled; /* one of the runs of --every */
 };
 
 /* What is wrong with a bucket although a backup was made. The values are stored. */

@@ -1,0 +1,68 @@
+"""Backups say whether their contents were verified, and a failed restore leads to one that was."""
+import contextlib
+import json
+import sqlite3
+import subprocess
+
+import pytest
+from conftest import BINARY
+from test_backup_offsite import remote, run  # noqa: F401 (a fixture)
+
+pytestmark = pytest.mark.no_engine
+
+
+def zero_first_page(data, table):
+    with contextlib.closing(sqlite3.connect(data / "tallyman.sqlite")) as db:
+        page, size = db.execute("SELECT rootpage, page_size FROM sqlite_master, pragma_page_size WHERE name = ?",
+                                [table]).fetchone()
+    with open(data / "tallyman.sqlite", "r+b") as file:
+        file.seek((page - 1) * size)
+        file.write(bytes(size))
+
+
+def first_scheduled_run(bucket, data):
+    command = [BINARY, "backup", *bucket.args(), "--data", data, "--every", "1d", "--json"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        try:
+            return json.loads(process.stdout.readline())
+        finally:
+            process.kill()
+
+
+def test_a_stopped_servers_run_is_full_and_the_list_marks_it(server, remote):  # noqa: F811
+    assert [remote.backup(server.data)["full"] for _ in range(2)] == [True, False]
+    assert "only the checksums of backup 2" in run("verify", "--backup", *remote.args()).stderr
+    server.stop()
+    assert remote.backup(server.data)["full"]
+    assert run("verify", "--backup", *remote.args()).stderr == ""
+
+    lines = run("restore", *remote.args(), "--list").stdout.splitlines()
+    assert [line.endswith(", verified") for line in lines] == [True, False, True]
+    lines = run("restore", *remote.args(), "--list", "--json").stdout.splitlines()
+    assert [json.loads(line)["verified"] for line in lines] == [True, False, True]
+
+
+@pytest.mark.parametrize("table", ["dead_letters", "page_groups"], ids=["not carried", "carried"])
+def test_a_damaged_database_leads_to_the_verified_backup(server, remote, workdir, table):  # noqa: F811
+    server.cli("project", "create", "shop", check=0)
+    for _ in range(2):
+        remote.backup(server.data)
+    server.stop()
+    zero_first_page(server.data, table)
+    assert not first_scheduled_run(remote, server.data)["full"]
+    assert "failed verification" in remote.fails(server.data, code=3)
+
+    restore = "restore", *remote.args(), "--verify", "--data"
+    assert "with --number 1," in run(*restore, workdir / "damaged", code=3).stderr
+    warnings = run(*restore, workdir / "verified", "--number", 1).stderr
+    assert ("cannot carry forward" in warnings) == (table == "page_groups")
+
+
+def test_a_failed_restore_from_a_directory_names_the_backup_before(server, workdir):
+    place = workdir / "backups"
+    for _ in range(3):
+        run("backup", place, "--data", server.data, "--keep", 3)
+    for key in place.glob("tree-*/head.key"):
+        key.unlink()
+    for options, advice in ([], "--number 2,"), (["--number", 2], "--number 1,"), (["--number", 1], "no verified"):
+        assert advice in run("restore", place, "--data", workdir / "new", *options, code=3).stderr
