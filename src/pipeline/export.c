@@ -11,6 +11,7 @@
  * our own manifest from another instance's. */
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "base/timefmt.h"
 #include "events/clickhouse/reconcile_request.h"
@@ -21,6 +22,8 @@
 #define BARRIER_POLL_MS    250
 #define QUERY_RETRY_MS     3000
 #define WINDOW_WAIT_MAX_MS 3600000
+#define CLOCK_STEP_MAX_MS  600000 /* a clock that is set back by less only delays a window */
+#define CURSOR_AHEAD       "the cursor is in the future"
 
 static const struct s3_attributes parquet_type = {.content_type = "application/vnd.apache.parquet"},
                                   gzip_type = {.content_type = "application/gzip"},
@@ -237,6 +240,26 @@ static int load_window(struct export_step *x, bool *closed, struct err *e)
     return r;
 }
 
+/* A clock that was ahead has published windows that have yet to happen, and a manifest never
+ * changes. An export whose `start` is in the future has no cursor. */
+static bool report_cursor_ahead(struct export_step *x)
+{
+    const struct pipeline *p = &x->run->row;
+    int64_t excess_ms = x->window.start_ms - (int64_t)os_clock_real_ms() - CLOCK_STEP_MAX_MS;
+
+    if (p->cursor[0] != '\0' && excess_ms > 0) {
+        pipeline_set_error(x->run, CURSOR_AHEAD
+                           ", so nothing is exported until then. If the clock is right now, create "
+                           "a new export that starts before it went wrong, and delete this one");
+        x->run->wait_ms = (uint64_t)MIN(excess_ms, WINDOW_WAIT_MAX_MS);
+        return true;
+    }
+    if (slice_starts(slice_cstr(p->error), SLICE(CURSOR_AHEAD))) {
+        pipeline_set_error(x->run, "");
+    }
+    return false;
+}
+
 static int advance(struct export_step *x, struct buf *text, struct err *e)
 {
     char manifest_key[S3_KEY_MAX];
@@ -265,6 +288,9 @@ static int advance(struct export_step *x, struct buf *text, struct err *e)
     if (closed) {
         return x->window.manifest.len > 0 ? publish_if_current(x, manifest_key, text, e)
                                           : write_next(x, text, e);
+    }
+    if (report_cursor_ahead(x)) {
+        return 0;
     }
     int64_t left_ms = x->window.end_ms - (int64_t)os_clock_real_ms();
     if (left_ms <= 0) {

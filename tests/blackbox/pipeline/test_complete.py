@@ -293,3 +293,23 @@ def test_the_gauge_has_the_largest_lag_of_the_running_pipelines(make_server, wor
     receiver.respond = lambda items: 204
     hook.do("resume")
     wait_for(lambda: lag() == 0)
+
+
+@EMBEDDED
+@pytest.mark.costly
+def test_an_export_reports_a_cursor_that_a_fast_clock_has_left_in_the_future(server, minio):
+    def move_cursor(seconds):
+        assert server.stop() == 0
+        edit_database(server, f"UPDATE export_runs SET end_ms = (unixepoch() + {seconds}) * 1000, published_ms = 1"
+                              " WHERE end_ms = (SELECT max(end_ms) FROM export_runs)")
+        server.start()
+
+    site = Site(server)
+    site.export(minio, every="1d", start=now(-2))
+    assert site.wait_to_reach(now(-1))
+    move_cursor(60 * 86400)
+    wait_for(lambda: "create a new export" in (site.show()["error"] or ""))
+    assert "pipeline_failing" in site.problems()
+    move_cursor(300)
+    wait_for(lambda: site.show()["error"] is None)
+    assert "pipeline_failing" not in site.problems()
