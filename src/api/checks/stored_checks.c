@@ -121,6 +121,16 @@ static const struct check checks[] = {
      OF_PROJECTS("(SELECT * FROM event_retention CROSS JOIN pipelines USING (project))")
      " AND t.kind = 's3' AND days > 0 AND " EXPORT_FIRST_DAY " < unixepoch() / 86400 - days"
      " GROUP BY p.name"},
+    {{"event_retention_held", "A webhook's backlog keeps events that have expired",
+      "Resume or repair the webhook, which then sends them. Or run `tallyman pipeline delete "
+      "PROJECT ID`, and they are deleted without being sent.",
+      false},
+     QUEUE,
+     SCOPES_PIPELINE_STATUS,
+     "SELECT p.name, group_concat(printf('webhook %s has yet to send expired events', t.name),"
+     " '; ')"
+     OF_PROJECTS("(SELECT * FROM event_retention CROSS JOIN pipelines USING (project))")
+     " AND " WEBHOOK_HOLDS_EXPIRED " GROUP BY p.name"},
     {{"webhook_events_expired", "Events expired before a webhook could send or replay them",
       "If the receiver needs them, lengthen the retention, recover them from a backup and replay "
       "them. This warning ends a day after the webhook has passed them.",

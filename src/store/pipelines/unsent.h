@@ -30,6 +30,14 @@
 #define DAY_HAS_IDS(after, through) \
     after " < " through " AND day > 0 AND last_id > " after " AND first_id <= " through
 
+/* For a row `t` of pipelines joined with event_retention: SQLite keeps an expired event for this
+ * webhook. A prefix of the IDs expires, so the first held event decides. */
+#define WEBHOOK_HOLDS_EXPIRED                                                                     \
+    "t.kind = 'webhook' AND t.source = 'events' AND t.days > 0 AND (SELECT h.id < t.below_id"     \
+    " AND h.received_ms / 86400000 < min(t.expired_ms / 86400000, unixepoch() / 86400 - t.days)"  \
+    " FROM events_held h WHERE h.project = t.project AND h.id > 0 + t.cursor"                     \
+    " ORDER BY h.id LIMIT 1)"
+
 /* A row `skipped_PIPELINE_DAY` of meta has the time at which a webhook passed an expired day. */
 #define IS_SKIPPED_DAY "name GLOB 'skipped_*'"
 #define SKIPPED_LATELY "value > unixepoch() - 86400"

@@ -313,3 +313,19 @@ def test_an_export_reports_a_cursor_that_a_fast_clock_has_left_in_the_future(ser
     move_cursor(300)
     wait_for(lambda: site.show()["error"] is None)
     assert "pipeline_failing" not in site.problems()
+
+
+@pytest.mark.costly
+def test_expired_events_in_the_backlog_of_a_webhook_are_reported(make_server, workdir, receiver):  # noqa: F811
+    site = Site(make_server(*server_flags(workdir)))
+    hook = Hook(site, receiver.url)
+    name = hook.do("pause")["id"]
+    deliver_aged(site, 8, 1)
+    Hook(site, receiver.url).do("pause")
+    retention(site, "set", "--days", "15", "--yes")
+    assert HELD not in site.problems()
+    retention(site, "set", "--days", "3", "--yes")
+    assert site.problems()[HELD] == f"{site.name} webhook {name} has yet to send expired events"
+    hook.do("resume")
+    hook.wait(delivered=2)
+    assert HELD not in site.problems()
