@@ -130,5 +130,9 @@ INSERT INTO paused SELECT printf('the unfinished deletion of %s, if the status a
   printf('project delete %s --reviewed', name)
 FROM main.project_deletions WHERE finished_ms IS NULL ORDER BY name
 
+-- A prompt would take the next pasted line for its answer.
 -- name: paused
-SELECT json_group_array(json_object('what', what, 'command', command)) FROM paused
+SELECT json_group_array(json_object('what', what || iif(prompts, '. Run this alone: it asks for confirmation', ''), 'command', command))
+FROM (
+  SELECT *, command GLOB 'event-retention set *' OR command GLOB 'pipeline delete *' OR command GLOB 'project delete *' AS prompts
+  FROM paused)

@@ -103,6 +103,11 @@ static int count_expired(struct call *call, struct err *e)
         script_quote(&s, call_input(call, "id")->text), (long long)p->cutoff_ms,
         (long long)below_id);
     script_end(&s);
+    if (s.unreachable && call->m->clickhouse->embedded) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       "cannot count the events: the analytics engine is starting or does not "
+                       "respond; retry when `tallyman status` shows it running");
+    }
     if (s.failed ||
         (!call->m->clickhouse->embedded && count_foreign_rows(call, reader, p, e) != 0)) {
         /* The cause can name paths and URLs. */

@@ -77,7 +77,8 @@ def test_projects_and_settings_that_differ_are_named(server, workdir):
     text = restore(workdir, "text", "--number", "1")
     for expected in ("gone: the project was deleted later, and is back", "reused: the project was created later",
                      "shop: artifact_projects.require_key is not set (newest: true)", "(newest: SELECT?1)",
-                     "clear cleared ", "set longer --days 60 ", "set shorter --days 30 "):
+                     "clear cleared ", "set longer --days 60 ",
+                     "asks for confirmation\n  tallyman event-retention set shorter --days 30 "):
         assert expected in text
     assert "This is the newest backup." in restore(workdir, "newest")
 
@@ -209,3 +210,14 @@ def test_the_printed_time_is_the_start_of_the_backup(server, workdir):
     result = tallyman("restore", workdir / "backup", "--data", workdir / "text")
     assert f"The data is from {report['started_at']}." in result.stdout
     assert f"made after {report['started_at']} " in result.stderr
+
+
+@pytest.mark.no_asan
+def test_a_retention_says_that_the_engine_is_not_up(server):
+    server.cli("project", "create", "shop", check=0)
+    wait_for_engine(server, "shop")
+    socket = server.data / "engine/engine.sock"
+    hidden = socket.rename(server.data / "engine/hidden")
+    result = server.cli("event-retention", "set", "shop", "--days", "30", "--yes", "--retry", "0", check=1)
+    hidden.rename(socket)
+    assert "the analytics engine is starting" in result.stderr
