@@ -18,6 +18,8 @@
  *    unfinished days again, and finds no difference where one is already recorded. A surplus
  *    that may be transient is left to a later pass. This step also deletes the first copy of a lost
  *    event that has returned after it was accepted again.
+ *    Nothing shows which rows the operator's own DELETE has matched. So any such deletion excuses
+ *    every shortfall of that pass, on all days and in all projects, even one that is a real loss.
  *    The transaction of a pass's first loss also has all persons sent again. The request to rebuild
  *    the sessions is only in memory: after a crash, reports may still count the lost events.
  * 4. Save the position: which table this was, when ClickHouse started, and the operator's latest

@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "base/ensure.h"
 #include "os/os.h"
 #include "store/mutations/suppression.h"
 #include "store/persons/person_refusals.h"
@@ -10,12 +11,26 @@
 #include "store/queue/delivered.h"
 #include "store/replication/node_state.h"
 #include "store/restore/review.h"
+#include "store/sql_parts.h"
 
 /* The column `search`. */
 #define UNSEARCHED "0"
 #define IN_GROUP   "1"
 #define SEARCHED   "2"
 #define ROOTS_MAX  16
+
+SQL_FILE(user_erasure_sql, "src/store/mutations/user_erasure.sql");
+
+static const struct sql_value values[] = {
+    {"unsearched", .sql = UNSEARCHED},
+    {"in group", .sql = IN_GROUP},
+    {"erased ID", .sql = SUPPRESSED_ID},
+    {"restored", .sql = RESTORED_US},
+    {"is live", .sql = PROJECT_IS_LIVE("project")},
+    {"persons are suspect", .sql = PERSONS_ARE_SUSPECT},
+    {0},
+};
+static const struct sql_scope parts = {user_erasure_sql, values, NULL};
 
 #define SELECT_ERASURE                                                                         \
     "SELECT id, project, requested_ms, finished_ms, version, revision, after, ids, other_ids," \
@@ -100,26 +115,21 @@ static int copy_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     const struct group *g = ctx;
 
+    ensure(g->ids->count < ERASE_IDS_MAX);
     return sql_column_copy(row, 0, g->arena, &g->ids->id[g->ids->count++], e);
 }
 
-/* An erasure is repeated if it is carried, or was requested before the latest restore. */
+/* An erasure is repeated if it is carried, or was requested before the latest restore.
+ * The statements say why one takes the lowest bounds, and the other the highest. */
 static int read_bounds(struct sqlite3 *db, const struct user_erasure *x, struct erase_ids *out,
                        struct err *e)
 {
-#define BOUNDS(pick)                                                                      \
-    "SELECT " pick "(revision) AS below_id, " pick "(below_revision), " pick "(until_ms)" \
-    " FROM suppressions WHERE kind >= " SUPPRESSED_ID " AND (project_name, created_ms)"   \
-    " = (SELECT name, created_ms FROM projects WHERE id = ?2) AND "
-#define OF_GROUP " FROM user_erasure_ids WHERE erasure = ?1 AND search = " IN_GROUP ")"
     enum { BELOW_ID, BELOW_REVISION, UNTIL_MS, COLUMNS };
     int64_t bounds[COLUMNS] = {0};
-    int r = sql_numbers(db,
-                        x->carried
-                            ? BOUNDS("min") "lower(hex(hash)) IN (SELECT distinct_id" OF_GROUP
-                            : BOUNDS("max") "hash IN (SELECT hash" OF_GROUP
-                                            " GROUP BY project_name HAVING below_id < " RESTORED_US,
-                        SQL_ARGS(SQL_INT(x->id), SQL_INT(x->project)), bounds, e);
+    const char *sql = x->carried ? "{{bounds if carried}}" : "{{bounds if restored}}";
+    const struct sql_arg *args =
+        SQL_ARGS(NAMED_INT(":erasure", x->id), NAMED_INT(":project", x->project));
+    int r = sql_parts_numbers(db, &parts, sql, args, bounds, e);
 
     out->below_id = bounds[BELOW_ID];
     out->below_revision = bounds[BELOW_REVISION];
@@ -144,30 +154,23 @@ int user_erasure_group(struct sqlite3 *db, const struct user_erasure *x, struct 
 int user_erasure_backlog(struct sqlite3 *db, const struct user_erasure *x,
                          struct erasure_backlog *out, struct err *e)
 {
-    int64_t found[2] = {0};
+    enum { DELETIONS, REJECTED, COLUMNS };
+    int64_t found[COLUMNS] = {0};
     int r = sql_numbers(db,
                         "SELECT count(*), sum(state = 'rejected') FROM mutation_outbox o"
                         " CROSS JOIN mutation_audit USING (revision)"
                         " WHERE o.project = ?1 AND revision <= ?2 AND kind = 'deletion'",
                         SQL_ARGS(SQL_INT(x->project), SQL_INT(x->revision)), found, e);
 
-    *out = (struct erasure_backlog){.deletions = found[0], .rejected = found[1]};
+    *out = (struct erasure_backlog){.deletions = found[DELETIONS], .rejected = found[REJECTED]};
     if (r != 0 || out->deletions != 0 || x->step != ERASURE_TOMBSTONES) {
         return r;
     }
-    /* A person's UUID is the hash of one of its ids, also for those that were merged into it.
-     * An erasure that does not know all ids waits for every row that is sent again. */
-    return sql_numbers(
-        db,
-        "WITH own AS (SELECT hash FROM user_erasure_ids WHERE erasure = ?2)"
-        " SELECT 1 FROM identity_dirty d WHERE project = ?1 AND ("
-        " ifnull((SELECT hash FROM person_ids WHERE id = d.id),"
-        "  (SELECT uuid FROM persons WHERE id = d.person)) IN own"
-        " OR person IN (SELECT person FROM erased_id_links WHERE project = ?1 AND hash IN own)"
-        " OR (?3 OR NOT EXISTS(SELECT 1 FROM own))"
-        " AND version <= (SELECT value FROM meta WHERE name = 'persons_sent'))"
-        " UNION ALL SELECT 1 WHERE " PERSONS_ARE_SUSPECT " LIMIT 1",
-        SQL_ARGS(SQL_INT(x->project), SQL_INT(x->id), SQL_INT(x->carried)), &out->persons, e);
+    return sql_parts_numbers(db, &parts, "{{has unsent person}}",
+                             SQL_ARGS(NAMED_INT(":erasure", x->id),
+                                      NAMED_INT(":project", x->project),
+                                      NAMED_INT(":carried", x->carried)),
+                             &out->persons, e);
 }
 
 /* ---- persons ---- */
@@ -233,16 +236,10 @@ static int add_id(struct change *c, const struct uuid *hash, struct slice text, 
     if (r == 0 && (c->is_request || known == 0)) {
         r = suppression_add_id(store_db(c->s), c->x->project, hash, c->x->physical, e);
     }
-    return r != 0
-               ? r
-               : sql_run(store_db(c->s),
-                         "INSERT INTO user_erasure_ids VALUES(NULL, ?1, ?2, ?3, ?4, ?5, " UNSEARCHED
-                         ")"
-                         " ON CONFLICT DO UPDATE SET root = max(root, ?5),"
-                         " distinct_id = max(distinct_id, ?4) WHERE ?5 OR distinct_id = ''",
-                         SQL_ARGS(SQL_INT(c->x->project), SQL_INT(c->x->id), SQL_UUID(hash),
-                                  SQL_TEXT(text), SQL_INT(root)),
-                         e);
+    const struct sql_arg *args =
+        SQL_ARGS(NAMED_INT(":project", c->x->project), NAMED_INT(":erasure", c->x->id),
+                 NAMED_INT(":root", root), NAMED_UUID(":hash", hash), NAMED_TEXT(":text", text));
+    return r != 0 ? r : sql_parts_run(store_db(c->s), &parts, "{{add ID}}", args, e);
 }
 
 static int add_text(struct change *c, struct slice text, bool root, struct err *e)
@@ -266,6 +263,7 @@ static int copy_root(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct roots *roots = ctx;
 
+    ensure(roots->count < ROOTS_MAX);
     return sql_column_uuid(row, 0, &roots->hash[roots->count++], e);
 }
 
@@ -304,11 +302,6 @@ static int add_persons_of(struct change *c, const struct uuid *hash, struct err 
 /* Returns 1, or 0 if every id has been searched for. Ids that joined the person are added first. */
 static int begin_group(struct change *c, struct err *e)
 {
-    static const char sql[] =
-        "UPDATE user_erasure_ids SET search = " IN_GROUP " WHERE id IN (SELECT id FROM"
-        " (SELECT id, row_number() OVER w AS n, sum(length(CAST(distinct_id AS BLOB))) OVER w AS b"
-        "  FROM user_erasure_ids WHERE erasure = ?1 AND search = " UNSEARCHED
-        "  AND distinct_id <> '' WINDOW w AS (ORDER BY id)) WHERE n = 1 OR n <= ?2 AND b <= ?3)";
     struct sqlite3 *db = store_db(c->s);
     struct user_erasure *x = c->x;
     int r = x->whole ? each_root(c, add_persons_of, e) : 0;
@@ -321,10 +314,10 @@ static int begin_group(struct change *c, struct err *e)
                              "SELECT sum(distinct_id <> '') FROM user_erasure_ids"
                              " WHERE erasure = ?1",
                              SQL_ARGS(SQL_INT(x->id)), &x->count[ERASED_IDS], e);
-    r = r != 0 ? r
-               : sql_run(db, sql,
-                         SQL_ARGS(SQL_INT(x->id), SQL_INT(ERASE_IDS_MAX), SQL_INT(ERASE_BYTES_MAX)),
-                         e);
+    const struct sql_arg *args =
+        SQL_ARGS(NAMED_INT(":erasure", x->id), NAMED_INT(":ids_max", ERASE_IDS_MAX),
+                 NAMED_INT(":bytes_max", ERASE_BYTES_MAX));
+    r = r != 0 ? r : sql_parts_run(db, &parts, "{{begin group}}", args, e);
     return r != 0 ? r : sqlite3_changes(db) != 0;
 }
 
@@ -409,20 +402,30 @@ int user_erasure_end_group(struct store *s, struct user_erasure *x, struct err *
 
 int user_erasure_save(struct store *s, const struct user_erasure *x, struct err *e)
 {
-    const int64_t *n = x->count;
-    int r = sql_run(
-        store_db(s),
-        "UPDATE user_erasures SET (step, after, after_uuid, revision, blocked, waiting,"
-        " finished_ms, ids, other_ids, rejected, queued, delivered, held, profiles, refusals,"
-        " reassigned) = (?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?) WHERE id = ? AND version = ?"
-        " AND " PROJECT_IS_LIVE("project"),
-        SQL_ARGS(SQL_INT(x->step), SQL_INT(x->after), SQL_UUID(&x->after_uuid),
-                 SQL_INT(x->revision), SQL_INT(x->blocked), SQL_TEXT(slice_cstr(x->waiting)),
-                 SQL_INT(x->finished_ms), SQL_INT(n[0]), SQL_INT(n[1]), SQL_INT(n[2]),
-                 SQL_INT(n[3]), SQL_INT(n[4]), SQL_INT(n[5]), SQL_INT(n[6]), SQL_INT(n[7]),
-                 SQL_INT(n[8]), SQL_INT(x->id), SQL_INT(x->version)),
-        e);
+    const struct sql_arg args[] = {
+        NAMED_INT(":erasure", x->id),
+        NAMED_INT(":version", x->version),
+        NAMED_INT(":step", x->step),
+        NAMED_INT(":after", x->after),
+        NAMED_UUID(":after_uuid", &x->after_uuid),
+        NAMED_INT(":revision", x->revision),
+        NAMED_INT(":blocked", x->blocked),
+        NAMED_TEXT(":waiting", slice_cstr(x->waiting)),
+        NAMED_INT(":finished_ms", x->finished_ms),
+        NAMED_INT(":ids", x->count[ERASED_IDS]),
+        NAMED_INT(":other_ids", x->count[ERASED_OTHER_IDS]),
+        NAMED_INT(":rejected", x->count[ERASED_REJECTED]),
+        NAMED_INT(":queued", x->count[ERASED_QUEUED]),
+        NAMED_INT(":delivered", x->count[ERASED_DELIVERED]),
+        NAMED_INT(":held", x->count[ERASED_HELD]),
+        NAMED_INT(":profiles", x->count[ERASED_PROFILES]),
+        NAMED_INT(":refusals", x->count[ERASED_REFUSALS]),
+        NAMED_INT(":reassigned", x->count[ERASED_REASSIGNED]),
+        {0},
+    };
 
+    ensure((x->step == ERASURE_DONE) == (x->finished_ms != 0)); /* as read_erasure requires */
+    int r = sql_parts_run(store_db(s), &parts, "{{save}}", args, e);
     return r == 0 && sqlite3_changes(store_db(s)) == 0
                ? err_set(e, ERR_GONE, "the erasure was started again, or its project deleted")
                : r;
@@ -433,30 +436,24 @@ static int open_row(struct store *s, struct user_erasure *x, const struct uuid *
                     struct err *e)
 {
     struct sqlite3 *db = store_db(s);
-    int64_t open[2] = {0}; /* their number, and the one with this subject */
-    int r =
-        sql_numbers(db,
-                    "SELECT count(*), max(id * (subject = ?2 AND whole = ?3))"
-                    " FROM user_erasures WHERE finished_ms = 0 AND +project = ?1",
-                    SQL_ARGS(SQL_INT(x->project), SQL_UUID(subject), SQL_INT(x->whole)), open, e);
+    enum { UNFINISHED, SAME_REQUEST, COLUMNS };
+    int64_t found[COLUMNS] = {0};
+    const struct sql_arg project = NAMED_INT(":project", x->project);
+    const struct sql_arg user = NAMED_UUID(":subject", subject);
+    const struct sql_arg whole = NAMED_INT(":whole", x->whole);
+    int r = sql_parts_numbers(db, &parts, "{{count unfinished}}", SQL_ARGS(project, user, whole),
+                              found, e);
 
-    if (r == 0 && open[1] == 0 && open[0] >= USER_ERASURES_OPEN_MAX) {
+    if (r == 0 && found[SAME_REQUEST] == 0 && found[UNFINISHED] >= USER_ERASURES_OPEN_MAX) {
         return err_set(e, ERR_OVERLOADED, "%d erasures are unfinished; retry later",
                        USER_ERASURES_OPEN_MAX);
     }
-    r = r != 0
-            ? r
-            : sql_numbers(db,
-                          "INSERT INTO user_erasures(id, project, subject, whole, physical,"
-                          " actor, reason, requested_ms) VALUES(nullif(?1, 0),?,?,?,?,?,?,?)"
-                          " ON CONFLICT DO UPDATE SET version = version + 1, blocked = 0,"
-                          " waiting = '', reassigned = 0,"
-                          " physical = max(physical, excluded.physical) RETURNING id",
-                          SQL_ARGS(SQL_INT(open[1]), SQL_INT(x->project), SQL_UUID(subject),
-                                   SQL_INT(x->whole), SQL_INT(x->physical),
-                                   SQL_TEXT(slice_cstr(x->actor)), SQL_TEXT(slice_cstr(x->reason)),
-                                   SQL_INT((int64_t)os_clock_real_ms())),
-                          &x->id, e);
+    const struct sql_arg *row =
+        SQL_ARGS(project, user, whole, NAMED_INT(":same_request", found[SAME_REQUEST]),
+                 NAMED_INT(":physical", x->physical), NAMED_TEXT(":actor", slice_cstr(x->actor)),
+                 NAMED_TEXT(":reason", slice_cstr(x->reason)),
+                 NAMED_INT(":now", (int64_t)os_clock_real_ms()));
+    r = r != 0 ? r : sql_parts_numbers(db, &parts, "{{open}}", row, &x->id, e);
     r = r != 0
             ? r
             : sql_run(db, "UPDATE user_erasure_ids SET search = " UNSEARCHED " WHERE erasure = ?1",

@@ -36,17 +36,24 @@
     "CREATE TABLE erasure_filler(id INTEGER PRIMARY KEY, project INTEGER NOT NULL,"              \
     " zeros BLOB NOT NULL) STRICT;"
 
-/* The values are stored. The first four repeat for each group of ids. */
+/* The values are stored. jobs/user_erasures.c runs the steps. */
 enum erasure_step {
-    ERASURE_REJECTED,
-    ERASURE_QUEUED,
-    ERASURE_CORRECTED,
-    ERASURE_DELIVERED,
+    /* These four search, and repeat for each group of ids. Events only move towards ClickHouse, so
+     * searching it last misses none. The person is deleted after the last group. */
+    ERASURE_REJECTED,  /* removes the user's entries from the list of rejected events */
+    ERASURE_QUEUED,    /* deletes events in SQLite, including those held for webhooks */
+    ERASURE_CORRECTED, /* deletes events whose pending correction names the user */
+    ERASURE_DELIVERED, /* deletes the events that ClickHouse has */
+
+    /* Waits until ClickHouse has those deletions and the person's. The data is then hidden. */
     ERASURE_TOMBSTONES,
-    ERASURE_ROWS, /* from here to ERASURE_DATABASE only for a physical erasure */
-    ERASURE_PARTS,
-    ERASURE_FREE_PAGES,
-    ERASURE_DATABASE,
+
+    /* Only a physical erasure goes on to remove the bytes. */
+    ERASURE_ROWS,       /* has ClickHouse rewrite its parts without the hidden rows */
+    ERASURE_PARTS,      /* waits until the replaced parts are gone */
+    ERASURE_FREE_PAGES, /* overwrites SQLite's free pages, by filling them with zeros */
+    ERASURE_DATABASE,   /* frees those pages again, and empties the write-ahead log */
+
     ERASURE_DONE
 };
 
