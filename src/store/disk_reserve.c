@@ -6,6 +6,7 @@
 #include "store/disk_reserve.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "base/log.h"
 #include "base/thread.h"
@@ -22,6 +23,8 @@
 #define REFILL_DELAY_NS   UINT64_C(30000000000)
 #define REFRESH_NS        (10 * NS_PER_S)
 #define SPACE_FILE        "space"
+#define FILES_FILE        "files"
+#define FILES_TEXT_SIZE   43 /* two numbers of fixed width, so that it is overwritten in place */
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct {
@@ -34,6 +37,7 @@ static struct {
     uint64_t reported_floor, reported_held; /* its capture floor, and what the files held then */
     void (*refresh)(void);
     uint64_t refresh_ns;
+    struct file_reserve files;
 } state;
 
 struct shares {
@@ -52,6 +56,21 @@ static uint64_t space_file_bytes(void)
     struct os_stat st;
 
     return os_stat(state.space, &st) == 0 ? st.size : 0;
+}
+
+static void inode_path(char out[OS_PATH_BYTES + 32], uint64_t number)
+{
+    (void)snprintf(out, OS_PATH_BYTES + 32, "%s/inode-%u", state.dir, (unsigned)number);
+}
+
+/* The files are created in order, so the last one stands for all. */
+static bool inodes_are_held(uint64_t count)
+{
+    char path[OS_PATH_BYTES + 32];
+    struct os_stat st;
+
+    inode_path(path, count - 1);
+    return os_stat(path, &st) == 0;
 }
 
 /* False if there is no reserve, or if the file system does not report its size. */
@@ -73,11 +92,12 @@ static bool measure(struct shares *s)
         s->working = least(s->working, state.reported_floor / 3 * 2);
         s->recovery = state.reported_floor + state.reported_held - s->working - s->working / 2;
     }
-    if (state.attached) {
-        state.held_bytes = space_file_bytes();
-    }
     s->working_inodes = least(s->disk.inodes / 16, FREE_INODES_MAX);
     s->recovery_inodes = least(s->disk.inodes / 16, HELD_INODES_MAX);
+    if (state.attached) {
+        state.held_bytes = space_file_bytes();
+        state.held_inodes = inodes_are_held(s->recovery_inodes) ? s->recovery_inodes : 0;
+    }
     if (s->disk.inodes == 0) {
         s->disk.free_inodes = UINT64_MAX;
     }
@@ -118,9 +138,80 @@ uint64_t disk_reserve_capture_floor(void)
     return r.bytes + r.margin_bytes;
 }
 
-static uint64_t bulk_floor(const struct disk_reserve *r)
+/* ---- the space for files ---- */
+
+/* A missing or damaged file reserves nothing until the server writes it again. */
+static struct file_reserve read_published(void)
+{
+    char text[FILES_TEXT_SIZE] = "";
+    char *end = text;
+    struct file_reserve files = {0};
+
+    if (state.data != NULL && os_read_in(state.dir, FILES_FILE, text, sizeof text - 1) > 0) {
+        files.bytes = least(strtoull(text, &end, 10), INT64_MAX);
+        files.refused_at = strtoll(end, &end, 10);
+    }
+    return *end == '\n' ? files : (struct file_reserve){0};
+}
+
+struct file_reserve disk_reserve_files(void)
+{
+    mutex_lock(&lock);
+    struct file_reserve files = state.attached ? read_published() : state.files;
+    mutex_unlock(&lock);
+    return files;
+}
+
+void disk_reserve_set_files(struct file_reserve files)
+{
+    mutex_lock(&lock);
+    if (state.data != NULL) {
+        state.files = files;
+    }
+    mutex_unlock(&lock);
+}
+
+void disk_reserve_publish_files(void)
+{
+    struct file_reserve files = disk_reserve_files(), published = read_published();
+    char path[OS_PATH_BYTES], text[FILES_TEXT_SIZE];
+
+    files.bytes -= files.bytes % MIB;
+    if ((files.bytes == published.bytes && files.refused_at == published.refused_at) ||
+        path_join(path, state.dir, FILES_FILE, NULL) != 0 ||
+        os_mkdir_exist_ok(state.dir, 0700) != 0) {
+        return;
+    }
+    (void)snprintf(text, sizeof text, "%20llu %20lld\n", (unsigned long long)files.bytes,
+                   (long long)files.refused_at);
+    int fd = os_open(path, O_WRONLY | O_CREAT | O_NOFOLLOW, 0600);
+    if (fd >= 0) { /* after a failure, the next call tries again */
+        (void)os_pwrite_all(fd, text, sizeof text - 1, 0, NULL);
+        (void)os_close(fd);
+    }
+}
+
+/* ---- the floors above capture's, lowest first ---- */
+
+/* Below that of uploads, so that a growing index or log cannot block the last accepted file. */
+static uint64_t delivery_floor(const struct disk_reserve *r)
+{
+    return r->bytes + r->margin_bytes + r->margin_bytes / 2;
+}
+
+uint64_t disk_reserve_upload_floor(const struct disk_reserve *r)
 {
     return r->bytes + 2 * r->margin_bytes;
+}
+
+static uint64_t bulk_floor(const struct disk_reserve *r)
+{
+    return disk_reserve_upload_floor(r) + disk_reserve_files().bytes;
+}
+
+uint64_t disk_reserve_inode_floor(const struct disk_reserve *r)
+{
+    return r->inodes + r->inodes / 4;
 }
 
 uint64_t disk_reserve_bulk_floor(void)
@@ -164,22 +255,19 @@ static bool is_on_data_disk(const char *dir)
     struct os_stat data, other;
 
     mutex_lock(&lock);
-    bool same = state.data != NULL && os_stat(state.data, &data) == 0 &&
-                os_stat(dir, &other) == 0 && data.device == other.device;
+    bool known = state.data != NULL && os_stat(state.data, &data) == 0;
     mutex_unlock(&lock);
-    return same;
+    return known && os_stat(dir, &other) == 0 && data.device == other.device; /* `dir` may hang */
 }
 
-int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e)
+static int check_floor(uint64_t (*floor_of)(const struct disk_reserve *), uint64_t bytes,
+                       const char *job, struct err *e)
 {
     struct disk_reserve r;
 
-    if (!is_on_data_disk(dir)) {
-        return 0;
-    }
     refresh_if_due();
     disk_reserve_read(&r);
-    uint64_t floor = bulk_floor(&r), inodes = r.inodes + r.inodes / 4;
+    uint64_t floor = floor_of(&r), inodes = disk_reserve_inode_floor(&r);
     bool fits = r.free_bytes >= floor && r.free_bytes - floor >= bytes;
 
     if (fits && r.free_inodes >= inodes) {
@@ -193,9 +281,33 @@ int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct 
     }
     return err_set(e, ERR_NO_SPACE,
                    "%s needs at least %llu MiB more free space on the data disk, where %llu MiB "
-                   "must stay free for capture",
+                   "must stay free for capture%s",
                    job, (unsigned long long)((floor + bytes - r.free_bytes + MIB - 1) / MIB),
-                   (unsigned long long)((floor + MIB - 1) / MIB));
+                   (unsigned long long)((floor + MIB - 1) / MIB),
+                   floor > disk_reserve_upload_floor(&r) ? " and undelivered files" : "");
+}
+
+int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e)
+{
+    return is_on_data_disk(dir) ? check_floor(bulk_floor, bytes, job, e) : 0;
+}
+
+int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, const char *job,
+                               struct err *e)
+{
+    /* Two copies must not both be granted the same free space. */
+    static pthread_mutex_t allocation_lock = PTHREAD_MUTEX_INITIALIZER;
+
+    if (!is_on_data_disk(dir)) {
+        return 0;
+    }
+    mutex_lock(&allocation_lock);
+    int r = check_floor(delivery_floor, bytes, job, e);
+    if (r == 0) {
+        (void)os_reserve(fd, 0, bytes); /* if this fails, the writes report any lack of space */
+    }
+    mutex_unlock(&allocation_lock);
+    return r;
 }
 
 bool disk_reserve_reached(void)
@@ -224,11 +336,6 @@ uint64_t disk_reserve_wal_bytes_max(const char *path)
 }
 
 /* ---- the files ---- */
-
-static void inode_path(char out[OS_PATH_BYTES + 32], uint64_t number)
-{
-    (void)snprintf(out, OS_PATH_BYTES + 32, "%s/inode-%u", state.dir, (unsigned)number);
-}
 
 static bool hold_bytes(uint64_t bytes)
 {
@@ -338,6 +445,7 @@ void disk_reserve_open(const char *data, uint64_t setting)
     mutex_lock(&lock);
     set_directory(data);
     state.setting = setting;
+    state.files = read_published();
     mutex_unlock(&lock);
     disk_reserve_release();
 }

@@ -38,12 +38,31 @@ void disk_reserve_release(void);
 void disk_reserve_read(struct disk_reserve *out);
 /* The free space at which capture stops. */
 uint64_t disk_reserve_capture_floor(void);
-/* The free space that all other work leaves. It is a margin higher, so that capture continues. */
+/* The free space that uploads leave. It is a margin higher, so that capture continues. */
+uint64_t disk_reserve_upload_floor(const struct disk_reserve *r);
+/* The inodes that everything but capture leaves. */
+uint64_t disk_reserve_inode_floor(const struct disk_reserve *r);
+/* The free space that all other work leaves: the same, plus what is reserved for files. */
 uint64_t disk_reserve_bulk_floor(void);
 bool disk_reserve_below_bulk_floor(void);
 /* ERR_NO_SPACE if `dir` is on the data's file system, and writing `bytes` there would leave less
  * than that, or too few inodes. `job` is the subject of the message, such as "the backup". */
 int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e) MUST_CHECK;
+/* For the copies that file delivery writes, which may use what is reserved for files: checks as
+ * above, and allocates `bytes` to `fd`, a new file in `dir`. Does nothing on other file systems. */
+int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, const char *job,
+                               struct err *e) MUST_CHECK;
+
+/* What the upload API tells other work. Other processes read it from DATA/reserve/files. */
+struct file_reserve {
+    uint64_t bytes;     /* for uploads in progress, and copies that delivery has yet to write */
+    int64_t refused_at; /* when uploads last lacked space, in Unix seconds; 0: never */
+};
+struct file_reserve disk_reserve_files(void);
+void disk_reserve_set_files(struct file_reserve files);
+/* Updates that file if it differs, in whole MiB and without a sync. For one server thread. */
+void disk_reserve_publish_files(void);
+
 /* Whether writers must leave the embedded engine alone. */
 bool disk_reserve_reached(void);
 /* The size of the engine's largest table, which bounds what a deletion rewrites at a time. */

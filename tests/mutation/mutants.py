@@ -1307,7 +1307,7 @@ MUTANTS = [
      [(MERGE, "    if (x->format.code != 0) {\n        return bad(", "    if (x->format.code == 1) {\n        return bad(")],
      ["package build"]),
     ("merge-fills-the-disk", "a package is begun for which there is no room",
-     [(MERGE, "    int r = enough_room(&m);", "    int r = 0;\n    (void)enough_room;")],
+     [(MERGE, "        r = enough_room(&m);", "        (void)enough_room;")],
      ["package build"]),
     ("merge-payload-not-synced", "a payload has its name before its bytes are on the disk",
      [(MERGE, "        r = os_fsync(m->fd);\n", "        r = 0;\n")],

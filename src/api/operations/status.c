@@ -473,6 +473,7 @@ static void put_disk(struct buf *b)
     jw_uint(b, "size_bytes", metric_get(METRIC_DISK_SIZE));
     jw_uint(b, "engine_bytes", metric_get(METRIC_ENGINE_BYTES));
     jw_uint(b, "reserve_bytes", disk_reserve_capture_floor());
+    jw_uint(b, "file_reserve_bytes", disk_reserve_files().bytes);
     jw_end_object(b);
 }
 

@@ -203,6 +203,16 @@ static int failed(struct deliver_slot *s, struct err *e)
                                       s->why.text, e);
 }
 
+/* Whether the project has stopped merging since this package was chosen. */
+static bool can_go_unmerged(const struct deliver_slot *s)
+{
+    struct delivery_merge_rule rule;
+
+    return s->work.members.count > 0 && !package_planned(s->d->options->data, s->work.package_id) &&
+           deliver_merge_rule(s->d, s->work.artifact.project, &rule, &(struct err){0}) == 0 &&
+           rule.target == 0;
+}
+
 static int build_done(struct deliver_slot *s, bool *again, struct err *e)
 {
     int64_t now_ms = deliver_now_ms();
@@ -213,6 +223,9 @@ static int build_done(struct deliver_slot *s, bool *again, struct err *e)
         r = 0;
     } else if (s->result == ERR_CORRUPT && s->build.bad_count > 0) {
         r = isolate(s, e);
+    } else if (s->result == ERR_NO_SPACE && can_go_unmerged(s)) {
+        s->d->choose_now = true;
+        r = delivery_index_dissolve(s->d->index, s->work.package_id, e);
     } else if (s->result < 0) {
         r = failed(s, e);
     } else {

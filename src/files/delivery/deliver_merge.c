@@ -19,6 +19,7 @@
 #include "files/delivery/deliver_internal.h"
 #include "files/package/package_load.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 
 #define CHOOSE_EVERY_NS (UINT64_C(3) * 1000000000) /* settings may have changed */
 #define WARN_EVERY_NS   (UINT64_C(600) * 1000000000)
@@ -142,6 +143,18 @@ static void warn(struct deliver *d, const char *project, const struct err *why)
     }
 }
 
+static void add_disk_limits(struct delivery_merge_rule *rule)
+{
+    struct disk_reserve disk;
+    uint64_t floor = disk_reserve_bulk_floor();
+
+    disk_reserve_read(&disk);
+    if (disk.free_bytes != UINT64_MAX) {
+        rule->intake_bytes = disk.free_bytes > floor ? disk.free_bytes - floor : 1;
+    }
+    rule->refused_at = disk_reserve_files().refused_at;
+}
+
 static int choose_of(struct deliver *d, const char *project, int64_t *due_ms, struct err *e)
 {
     struct delivery_merge_rule rule;
@@ -154,6 +167,7 @@ static int choose_of(struct deliver *d, const char *project, int64_t *due_ms, st
         warn(d, project, &why);
         return 0;
     }
+    add_disk_limits(&rule);
     for (unsigned i = 0; r == 0 && made > 0 && i < CHOICES_MAX; i++) {
         r = delivery_index_choose(d->index, project, &rule, deliver_now_ms(), &made, due_ms, e);
         if (r == 0 && made > 0) {

@@ -113,10 +113,6 @@ static int each(void *ctx, const char *name)
     if (known && given_up_has(a->d->options->data, request.object_id)) {
         a->r = given_up_remove(a->d->index, a->d->options->data, request.object_id, a->e);
         a->d->news = a->d->choose_now = true;
-        if (a->r == ERR_NOT_READY) {
-            a->d->request_due_ns = os_clock_mono_ns() + SOON_NS;
-            return a->r = 0; /* the file stays for a later pass */
-        }
     } else if (known) {
         if (request.kind == REQUEST_RETRY && !ready_to_retry(a->d, request.object_id)) {
             return 0; /* the file stays for a later pass */
@@ -125,6 +121,10 @@ static int each(void *ctx, const char *name)
     } else {
         deliver_shown(shown, name);
         log_line(LOG_WARN, "deliver", REQUESTS_FOLDER "/%s is not a recognized request", shown);
+    }
+    if (a->r == ERR_NOT_READY) {
+        a->d->request_due_ns = os_clock_mono_ns() + SOON_NS;
+        return a->r = 0; /* the file stays for a later pass */
     }
     if (a->r == 0) {
         path_of(a->d, path, name);

@@ -55,10 +55,14 @@ static void append_complete(struct op *op, struct upload *u, struct http_body *b
 /* Reserves space up to the offset `to`. Who is told "later" keeps the upload while asking. */
 static int promise(struct op *op, const struct upload *u, uint64_t to)
 {
-    const struct room_owner owner = {.project = u->info.project, .address = op->address};
+    const struct room_owner owner = {.project = u->info.project,
+                                     .address = op->address,
+                                     .copies = pending_copies_of(&op->a->pending, &u->info),
+                                     .stored = upload_blocks(u)};
     struct err e = {0};
     bool deferred = u->info.size == UPLOAD_SIZE_DEFERRED;
     uint64_t missing = to - upload_blocks(u);
+    pending_wait(&op->a->pending);
     int r =
         room_take_again(&op->a->room, u->info.id, &owner, deferred ? 0 : missing, &op->promise, &e);
     if (r == 0 && deferred && missing > 0) {
@@ -70,6 +74,7 @@ static int promise(struct op *op, const struct upload *u, uint64_t to)
         outcome_no_room(&op->out, u->info.id, &e);
         attempts_note(&op->a->attempts, u->info.id);
     }
+    space_reserved(op->a, to);
     op->reserved_to = to;
     return r;
 }

@@ -317,6 +317,7 @@ int artifact_new(const struct artifact_options *options, struct store *store, st
     registry_init(&a->registry, options->uploads_max, options->address_uploads_max);
     room_init(&a->room, options->data, options->min_free_bytes, options->project_percent,
               options->address_percent);
+    pending_init(&a->pending, &a->room, a->uploads);
     space_init(&a->space);
     attempts_init(&a->attempts);
     cleaner_init(&a->cleaner);
@@ -349,6 +350,7 @@ int artifact_start(struct artifact *a, struct http_server *server, struct err *e
     ensure(server != NULL);
     uploads_set_stopping(a->uploads, false);
     int r = space_start(a, e);
+    r = r != 0 ? r : pending_start(&a->pending, e);
     return r != 0 ? r : cleaner_start(a, e);
 }
 
@@ -361,6 +363,7 @@ void artifact_stop(struct artifact *a)
 {
     artifact_stopping(a);
     cleaner_stop(a);
+    pending_stop(&a->pending);
     space_stop(a);
 }
 
@@ -370,7 +373,9 @@ void artifact_free(struct artifact *a)
         return;
     }
     cleaner_stop(a);
+    pending_stop(&a->pending);
     space_stop(a);
+    pending_destroy(&a->pending);
     cleaner_destroy(&a->cleaner);
     space_destroy(&a->space);
     room_destroy(&a->room);

@@ -29,6 +29,7 @@
 
 struct round {
     struct artifact *a;
+    struct buf settings; /* for copies_of_project */
     uint64_t partial_uploads, partial_bytes;
     bool looked; /* at one at least */
 };
@@ -195,16 +196,22 @@ static bool finish_one(struct artifact *a, const char *id)
 
 /* The promises of before the restart, as far as they fit; the others ask again. Each is looked at
  * once more while it is held: it may have ended since it was seen. */
-static void restore_promise(struct artifact *a, const struct upload_seen *seen)
+static void restore_promise(struct artifact *a, const struct upload_seen *seen,
+                            struct buf *settings)
 {
-    const struct room_owner owner = {.project = seen->project, .address = ""};
+    struct room_owner owner = {
+        .project = seen->project,
+        .address = "",
+        .copies = copies_of_project(a->options.data, slice_cstr(seen->project), settings)};
     struct holder h = holder_of(seen->id);
     struct os_stat gone, st;
+    pending_wait(&a->pending);
     if (registry_try(&a->registry, &h) != 0) {
         return;
     }
     if (stat_file(a, seen->id, ".gone", &gone) == -ENOENT && stat_file(a, seen->id, "", &st) == 0 &&
         st.size < seen->size) {
+        owner.stored = st.size;
         room_restore(&a->room, seen->id, &owner, seen->size - st.size);
     }
     registry_leave(&a->registry, &h);
@@ -247,7 +254,7 @@ static int on_seen(void *ctx, const struct upload_seen *seen)
         }
     } else if (seen->kind == UPLOAD_PARTIAL) {
         if (!atomic_load(&round->a->cleaner.scanned)) {
-            restore_promise(round->a, seen);
+            restore_promise(round->a, seen, &round->settings);
         }
         round->partial_uploads++;
         round->partial_bytes += seen->length;
@@ -309,6 +316,7 @@ void cleaner_round(struct artifact *a)
     a->cleaner.counting.count = 0;
     a->cleaner.counting.left_out = 0;
     int r = uploads_scan(a->uploads, on_seen, &round, &e);
+    buf_free(&round.settings);
     if (r != 0 && r != ERR_NOT_READY) {
         log_line(LOG_ERROR, "artifact", "cannot scan the uploads: %s", e.text);
     }

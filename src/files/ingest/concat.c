@@ -161,13 +161,12 @@ static int open_final(struct concat *c, struct upload **u, struct err *e)
 static void assemble(struct concat *c)
 {
     struct op *op = c->op;
-    const struct room_owner owner = {.project = c->declared.project, .address = op->address};
     struct upload *u = NULL;
     struct err e = {0};
 
     postpone_expiry(c);
     room_forget(&op->a->room, c->declared.id);
-    if (room_take(&op->a->room, &owner, c->declared.size, &op->promise, &e) != 0) {
+    if (op_reserve(op, &c->declared, c->declared.size, &e) != 0) {
         outcome_no_room(&op->out, c->declared.id, &e);
         return;
     }

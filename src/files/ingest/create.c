@@ -234,6 +234,19 @@ static void take_body(struct op *op, struct http_body *body)
     }
 }
 
+int op_reserve(struct op *op, const struct upload_info *info, uint64_t bytes, struct err *e)
+{
+    struct artifact *a = op->a;
+    struct room_owner owner = {.project = info->project, .address = op->address};
+    if (!info->is_part) {
+        owner.copies = copies_needed(a->options.data, op->merges, op->directory);
+    }
+    pending_wait(&a->pending);
+    int r = room_take(&a->room, &owner, bytes, &op->promise, e);
+    space_reserved(a, bytes);
+    return r;
+}
+
 static void create_work(void *ctx, struct http_body *body)
 {
     struct op *op = ctx;
@@ -241,7 +254,6 @@ static void create_work(void *ctx, struct http_body *body)
     bool deferred = op->info.size == UPLOAD_SIZE_DEFERRED;
     bool whole =
         !deferred && !op->info.is_part && (op->body_bytes == op->info.size || op->info.size == 0);
-    const struct room_owner owner = {.project = op->info.project, .address = op->address};
     op->holder.body = body;
     op->holder.address = op->address;
     op->holder.writer = op->body_bytes != 0 || whole;
@@ -250,7 +262,7 @@ static void create_work(void *ctx, struct http_body *body)
         op->out.retry_after_s = 1;
         return;
     }
-    int r = room_take(&op->a->room, &owner, op->reserved_to, &op->promise, &e);
+    int r = op_reserve(op, &op->info, op->reserved_to, &e);
     if (r != 0) {
         outcome_no_room(&op->out, "new", &e);
         registry_leave(&op->a->registry, &op->holder);
@@ -321,6 +333,22 @@ static void create_done(void *ctx, struct http_request *req)
     answer_tus(req, &op->out, 201);
 }
 
+/* The request's thread cannot read the loop's projects. False: out of memory. */
+static bool copy_destination(struct op *op, struct http_request *req,
+                             const struct artifact_destination *to)
+{
+    static const char merging[] = "\"packager\":\"mergewarc\"";
+    char *directory = arena_calloc(http_arena(req), 1, to->directory.len + 1);
+    if (directory != NULL && to->directory.len > 0) {
+        memcpy(directory, to->directory.ptr, to->directory.len);
+        op->directory = slice_of(directory, to->directory.len);
+    }
+    /* The JSON is canonical, and may be damaged, so it is searched rather than parsed. */
+    op->merges = to->settings.len > 0 &&
+                 memmem(to->settings.ptr, to->settings.len, merging, sizeof merging - 1) != NULL;
+    return directory != NULL;
+}
+
 void artifact_create(struct artifact *a, struct http_request *req, const struct tus_head *h)
 {
     struct creation c = {0};
@@ -335,6 +363,10 @@ void artifact_create(struct artifact *a, struct http_request *req, const struct 
     }
     const struct metadata *m = &c.metadata;
     const struct project *p = control_project(a->control, slice_cstr(m->project));
+    if (p != NULL && !copy_destination(op, req, &p->artifacts)) {
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for the request", (struct slice){0});
+        return;
+    }
     op->body_bytes = c.size.body_bytes;
     op->sum = c.sum;
     op->project = p != NULL ? p->id : PROJECT_NONE;

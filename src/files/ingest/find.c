@@ -110,6 +110,7 @@ int find_accept(struct artifact *a, struct upload *u, struct outcome *out)
     struct err e = {0};
     int r = upload_accept(u, &out->receipt, NULL, &e);
     if (r == 0) {
+        pending_add(&a->pending, &u->info);
         metric_add(METRIC_ARTIFACT_ACCEPTED, 1);
         log_line(LOG_INFO, "artifact", "upload %.8s: accepted, %llu bytes", u->info.id,
                  (unsigned long long)out->receipt.size_bytes);

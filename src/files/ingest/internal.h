@@ -9,6 +9,7 @@
 #include "files/ingest/attempts.h"
 #include "files/ingest/head.h"
 #include "files/ingest/partials.h"
+#include "files/ingest/pending.h"
 #include "files/ingest/registry.h"
 #include "files/ingest/room.h"
 #include "store/projects/control.h"
@@ -49,7 +50,8 @@ struct space {
     pthread_cond_t wake;
     bool stop;
     atomic_bool running, asked;
-    atomic_int code; /* of the last look: 0, ERR_LOW_SPACE, ERR_IO */
+    atomic_bool refused; /* a request was, since the thread last told the room */
+    atomic_int code;     /* of the last look: 0, ERR_LOW_SPACE, ERR_IO */
     _Atomic uint64_t looked_ms;
 };
 
@@ -65,6 +67,7 @@ struct artifact {
     struct registry registry;
     struct attempts attempts;
     struct room room;
+    struct pending pending;
     struct space space;
     unsigned askers; /* loop thread: questions that have a thread of their own */
     atomic_uint receipt_waiters;
@@ -92,9 +95,11 @@ struct op {
     struct holder holder; /* id: of the path */
     /* POST: what is to be made. HEAD: what was found. */
     struct upload_info info;
-    int64_t project;     /* of a POST */
-    bool given_up;       /* of a HEAD */
-    bool project_in_url; /* of a POST: not in the metadata */
+    int64_t project;        /* of a POST */
+    bool given_up;          /* of a HEAD */
+    bool project_in_url;    /* of a POST: not in the metadata */
+    bool merges;            /* of a POST: the project's packager does */
+    struct slice directory; /* of a POST: the project's destination, if it is one */
     bool has_info;
     bool info_unreadable;           /* of an accepted upload, for now */
     bool head;                      /* HEAD, not the receipt's route */
@@ -136,6 +141,10 @@ void artifact_append(struct artifact *a, struct http_request *req, const struct 
 void artifact_head(struct artifact *a, struct http_request *req, const char *id);
 void artifact_terminate(struct artifact *a, struct http_request *req, const char *id);
 void artifact_receipt(struct artifact *a, struct http_request *req, const char *id, bool as_note);
+
+/* On the thread of a POST: room_take for the new upload and its copies, into op->promise. */
+int op_reserve(struct op *op, const struct upload_info *info, uint64_t bytes,
+               struct err *e) MUST_CHECK;
 
 /* ---- concat.c: on the request's thread ---- */
 /* Creates and accepts the final upload that op->info describes, or finds it. Fills op->out. */
@@ -185,6 +194,8 @@ void space_stop(struct artifact *a);
 /* 0, or ERR_LOW_SPACE with the status and the text in out. While the thread runs: no system call
  * that could block. */
 int space_check(struct artifact *a, struct outcome *out) MUST_CHECK;
+/* Call after changing a reservation of `bytes`. Other processes learn of a large one at once. */
+void space_reserved(struct artifact *a, uint64_t bytes);
 bool space_is_low(const struct artifact *a);
 
 /* ---- cleaner.c ---- */

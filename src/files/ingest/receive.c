@@ -253,6 +253,7 @@ void op_promise_end(struct op *op, const struct upload *u)
         room_leave(room, op->promise,
                    u->info.size == UPLOAD_SIZE_DEFERRED ? 0 : u->info.size - u->written);
     }
+    space_reserved(op->a, op->info.size);
     op->promise = NULL;
 }
 

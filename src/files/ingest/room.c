@@ -48,6 +48,8 @@ struct room_promise {
     bool forgotten; /* its holder frees it */
     uint64_t since_ms;
     uint64_t bytes;
+    unsigned copies;
+    uint64_t copy_bytes;         /* the part of `bytes` that is for them */
     struct room_share *share[2]; /* NULL: none */
 };
 
@@ -62,6 +64,7 @@ void room_init(struct room *r, const char *data, uint64_t min_free_bytes, unsign
     r->project_percent = project_percent;
     r->address_percent = address_percent;
     r->idle_ms = ROOM_IDLE_MS;
+    r->refused_at = disk_reserve_files().refused_at;
     TAILQ_INIT(&r->idle);
     mutex_init(&r->lock);
 }
@@ -72,10 +75,16 @@ uint64_t room_least(uint64_t min_free_bytes, uint64_t disk_bytes)
     return min_free_bytes != 0 ? min_free_bytes : part < DEFAULT_BYTES ? part : DEFAULT_BYTES;
 }
 
+static uint64_t greater(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
 uint64_t room_floor(uint64_t min_free_bytes, uint64_t disk_bytes)
 {
-    uint64_t own = room_least(min_free_bytes, disk_bytes), reserve = disk_reserve_bulk_floor();
-    return own > reserve ? own : reserve;
+    struct disk_reserve reserve;
+    disk_reserve_read(&reserve);
+    return greater(room_least(min_free_bytes, disk_bytes), disk_reserve_upload_floor(&reserve));
 }
 
 uint64_t room_least_inodes(uint64_t inodes)
@@ -100,6 +109,24 @@ static uint64_t largest_bytes(const struct room_share *s)
     return s != NULL && s->largest != NULL ? s->largest->bytes : 0;
 }
 
+static void update_reserve(const struct room *r)
+{
+    disk_reserve_set_files((struct file_reserve){.bytes = r->promised + r->pending.bytes,
+                                                 .refused_at = r->refused_at});
+}
+
+static void note_refusal(struct room *r)
+{
+    r->refused_at = (int64_t)(os_clock_real_ms() / 1000);
+    update_reserve(r);
+}
+
+/* Capped far above any disk's size, so that sums cannot overflow. */
+static uint64_t bytes_of_copies(unsigned copies, uint64_t size)
+{
+    return copies * (size < UINT64_MAX / 8 ? size : UINT64_MAX / 8);
+}
+
 static void set_bytes(struct room *r, struct room_promise *p, uint64_t bytes)
 {
     ensure(r->promised >= p->bytes);
@@ -118,6 +145,7 @@ static void set_bytes(struct room *r, struct room_promise *p, uint64_t bytes)
     }
     p->bytes = bytes;
     metric_set(METRIC_ARTIFACT_RESERVED, r->promised);
+    update_reserve(r);
 }
 
 static void share_leave(struct room_share *s)
@@ -264,17 +292,27 @@ static int admit(struct room *r, const struct room_promise *p, uint64_t stored, 
         (void)err_os(e, result, "statfs", r->data);
         return e->code = ERR_IO;
     }
-    uint64_t least = room_floor(r->min_free_bytes, disk.bytes);
+    struct disk_reserve reserve;
+    disk_reserve_read(&reserve);
+    uint64_t least = room_floor(r->min_free_bytes, disk.bytes) + r->pending.bytes;
     uint64_t all = disk.free_bytes > least ? disk.free_bytes - least : 0;
-    uint64_t inodes = room_least_inodes(disk.inodes) + (uint64_t)r->count * ROOM_INODES;
+    uint64_t inodes = greater(room_least_inodes(disk.inodes), disk_reserve_inode_floor(&reserve)) +
+                      r->pending.inodes + (uint64_t)r->count * ROOM_INODES;
     if (bytes > all || r->promised > all - bytes) {
+        if (bytes <= disk.bytes) { /* otherwise no delivery can make room for it */
+            note_refusal(r);
+        }
         return err_set(
             e, ERR_LOW_SPACE,
-            "this server has too little free space: the upload needs %llu bytes, %llu "
-            "are free above min_free_bytes and the disk reserve, and other uploads reserve %llu",
-            (unsigned long long)bytes, (unsigned long long)all, (unsigned long long)r->promised);
+            "this server has too little free space: the upload needs %llu bytes%s, %llu "
+            "are free above min_free_bytes, the disk reserve and %llu for undelivered files, "
+            "and other uploads reserve %llu",
+            (unsigned long long)bytes, p->copies > 0 ? " with its delivery" : "",
+            (unsigned long long)all, (unsigned long long)r->pending.bytes,
+            (unsigned long long)r->promised);
     }
     if (disk.inodes > 0 && disk.free_inodes < inodes) {
+        note_refusal(r);
         return short_of(e, "this server's file system is running out of inodes");
     }
     if (shares && !within(p->share[0], stored + bytes, stored + all, r->project_percent)) {
@@ -294,11 +332,13 @@ static int admit(struct room *r, const struct room_promise *p, uint64_t stored, 
 static int take(struct room *r, const char *id, const struct room_owner *owner, uint64_t bytes,
                 struct room_promise **out, struct err *e)
 {
-    uint64_t want = bytes + ROOM_OTHER_BYTES;
     struct room_promise *p = make(r, owner);
     if (p == NULL) {
         return short_of(e, "out of memory for one more upload");
     }
+    p->copies = owner->copies;
+    p->copy_bytes = bytes_of_copies(p->copies, owner->stored + bytes);
+    uint64_t want = bytes + p->copy_bytes + ROOM_OTHER_BYTES;
     int result = admit_one_more(r, p, id == NULL, e);
     if (result == 0) {
         result = admit(r, p, 0, want, id == NULL, e);
@@ -345,7 +385,8 @@ int room_take_again(struct room *r, const char *id, const struct room_owner *own
 int room_extend(struct room *r, struct room_promise *p, uint64_t stored, uint64_t bytes,
                 struct err *e)
 {
-    uint64_t want = bytes + ROOM_OTHER_BYTES;
+    uint64_t copy_bytes = bytes_of_copies(p->copies, stored + bytes);
+    uint64_t want = bytes + copy_bytes + ROOM_OTHER_BYTES;
     mutex_lock(&r->lock);
     ensure(p->held);
     expire(r);
@@ -353,6 +394,7 @@ int room_extend(struct room *r, struct room_promise *p, uint64_t stored, uint64_
     set_bytes(r, p, 0);
     int result = admit(r, p, stored, want, true, e);
     set_bytes(r, p, result == 0 ? want : before);
+    p->copy_bytes = result == 0 ? copy_bytes : p->copy_bytes;
     mutex_unlock(&r->lock);
     return result;
 }
@@ -393,7 +435,7 @@ void room_set(struct room *r, struct room_promise *p, uint64_t bytes)
 {
     mutex_lock(&r->lock);
     ensure(p->held);
-    set_bytes(r, p, bytes + ROOM_OTHER_BYTES);
+    set_bytes(r, p, bytes + p->copy_bytes + ROOM_OTHER_BYTES);
     mutex_unlock(&r->lock);
 }
 
@@ -405,7 +447,7 @@ void room_leave(struct room *r, struct room_promise *p, uint64_t bytes)
     mutex_lock(&r->lock);
     ensure(p->held && p->id[0] != '\0');
     leave(r, p);
-    set_bytes(r, p, bytes + ROOM_OTHER_BYTES);
+    set_bytes(r, p, bytes + p->copy_bytes + ROOM_OTHER_BYTES);
     if (p->forgotten) {
         end(r, p);
     }
@@ -454,6 +496,34 @@ unsigned room_count(struct room *r)
     return count;
 }
 
+void room_set_pending(struct room *r, struct room_pending pending)
+{
+    mutex_lock(&r->lock);
+    r->pending = pending;
+    update_reserve(r);
+    mutex_unlock(&r->lock);
+}
+
+bool room_copies_of(struct room *r, const char *id, unsigned *copies)
+{
+    mutex_lock(&r->lock);
+    const struct room_promise *p = find(r, id);
+    *copies = p != NULL ? p->copies : 0;
+    mutex_unlock(&r->lock);
+    return p != NULL;
+}
+
+void room_publish(struct room *r, bool refused)
+{
+    mutex_lock(&r->lock);
+    expire(r);
+    if (refused) {
+        note_refusal(r);
+    }
+    mutex_unlock(&r->lock);
+    disk_reserve_publish_files();
+}
+
 void room_destroy(struct room *r)
 {
     for (size_t i = 0; i < ROOM_BUCKETS; i++) {
@@ -463,5 +533,6 @@ void room_destroy(struct room *r)
     }
     /* With them their shares have gone. */
     ensure(r->count == 0 && r->promised == 0);
+    disk_reserve_publish_files(); /* for backups of the stopped server */
     mutex_destroy(&r->lock);
 }

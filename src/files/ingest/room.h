@@ -7,6 +7,9 @@
  * more than that of the promises, so that nobody takes all of it with a few requests. Who brings no
  * byte for ROOM_IDLE_MS loses the promise, and gets it again with the next one, if there is room.
  *
+ * A promise includes the copies that delivery will write to the data disk (copies.h). Once the file
+ * is accepted they count as `pending`, which every new promise leaves free.
+ *
  * In memory: after a restart the cleaner's first round promises anew what still fits. Threads: any;
  * one lock, held while the file system is asked, so that two cannot be promised the same room; the
  * loop never takes it. Memory: at most ROOM_PROMISES_MAX promises, some 400 bytes each. */
@@ -34,6 +37,11 @@ TAILQ_HEAD(room_list, room_promise);
 LIST_HEAD(room_chain, room_promise);
 LIST_HEAD(room_shares, room_share);
 
+/* What the copies of accepted files still need. */
+struct room_pending {
+    uint64_t bytes, inodes;
+};
+
 struct room {
     pthread_mutex_t lock;
     const char *data;                          /* the file system that is asked; borrowed */
@@ -41,6 +49,8 @@ struct room {
     unsigned project_percent, address_percent; /* shares */
     uint64_t idle_ms;                          /* ROOM_IDLE_MS */
     uint64_t promised;                         /* of all */
+    struct room_pending pending;
+    int64_t refused_at; /* see struct file_reserve */
     unsigned count;
     struct room_list idle; /* nobody is on them; the one that is idle longest is the first */
     struct room_chain chain[ROOM_BUCKETS]; /* of those that have an id */
@@ -51,6 +61,8 @@ struct room {
 struct room_owner {
     const char *project;
     const char *address;
+    unsigned copies; /* of the whole file, which delivery will write to the data disk */
+    uint64_t stored; /* bytes that the upload has already */
 };
 
 void room_init(struct room *r, const char *data, uint64_t min_free_bytes, unsigned project_percent,
@@ -58,6 +70,11 @@ void room_init(struct room *r, const char *data, uint64_t min_free_bytes, unsign
 void room_destroy(struct room *r);
 uint64_t room_promised(struct room *r);
 unsigned room_count(struct room *r);
+void room_set_pending(struct room *r, struct room_pending pending);
+/* False if the upload has no promise. */
+bool room_copies_of(struct room *r, const char *id, unsigned *copies);
+/* Tells other processes what is reserved. `refused`: space_check has refused an upload. */
+void room_publish(struct room *r, bool refused);
 
 /* The space that is to stay free on a file system of this size. */
 uint64_t room_least(uint64_t min_free_bytes, uint64_t disk_bytes);

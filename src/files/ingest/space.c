@@ -30,6 +30,7 @@
 #define SPACE_IDLE_MS  1000
 #define SPACE_STALE_MS 10000
 #define SIDE_BYTES     (UINT64_C(16) << 20)
+#define LARGE_BYTES    (UINT64_C(1) << 20)
 #define PATH_MAX_      4300
 
 /* ---- looking ---- */
@@ -106,6 +107,22 @@ static int look(struct artifact *a)
 
 /* ---- the gate ---- */
 
+static void wake(struct space *s)
+{
+    if (!atomic_exchange(&s->asked, true)) {
+        mutex_lock(&s->lock);
+        cond_signal(&s->wake);
+        mutex_unlock(&s->lock);
+    }
+}
+
+void space_reserved(struct artifact *a, uint64_t bytes)
+{
+    if (bytes >= LARGE_BYTES) {
+        wake(&a->space);
+    }
+}
+
 static int last_look(struct artifact *a)
 {
     struct space *s = &a->space;
@@ -115,10 +132,8 @@ static int last_look(struct artifact *a)
     }
     uint64_t looked_ms = atomic_load(&s->looked_ms);
     uint64_t age_ms = now_ms > looked_ms ? now_ms - looked_ms : 0;
-    if (age_ms >= SPACE_FRESH_MS && !atomic_exchange(&s->asked, true)) {
-        mutex_lock(&s->lock);
-        cond_signal(&s->wake);
-        mutex_unlock(&s->lock);
+    if (age_ms >= SPACE_FRESH_MS) {
+        wake(s);
     }
     return age_ms < SPACE_STALE_MS ? atomic_load(&s->code) : ERR_IO;
 }
@@ -133,6 +148,9 @@ int space_check(struct artifact *a, struct outcome *out)
     int r = last_look(a);
     if (r == 0) {
         return 0;
+    }
+    if (r == ERR_LOW_SPACE) {
+        atomic_store(&a->space.refused, true);
     }
     out->low_space_status = r == ERR_IO ? 503 : a->options.low_space_status;
     outcome_low_space(out, r == ERR_IO ? "the free space of this server cannot be read"
@@ -162,6 +180,7 @@ static void *run(void *ctx)
     struct artifact *a = ctx;
     while (!rest(&a->space)) {
         (void)look(a);
+        room_publish(&a->room, atomic_exchange(&a->space.refused, false));
     }
     return NULL;
 }

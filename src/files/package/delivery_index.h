@@ -48,6 +48,8 @@ int delivery_index_skip(struct delivery_index *ix, const char *name, const char 
 struct delivery_merge_rule {
     uint64_t target, trigger; /* bytes */
     int64_t max_wait_ms;
+    uint64_t intake_bytes; /* the most that the disk can still accept; 0: no limit is known */
+    int64_t refused_at;    /* when uploads last lacked space; 0: never */
 };
 /* The least project after the given one ("": the first) with artifacts that wait; "": none. */
 int delivery_index_waiting(struct delivery_index *ix, const char *after,
@@ -77,9 +79,12 @@ struct delivery_bad {
 int delivery_index_isolate(struct delivery_index *ix, const char *package_id,
                            const struct delivery_members *m, const struct delivery_bad *bad,
                            unsigned count, int64_t now_ms, struct err *e) MUST_CHECK;
-/* The artifact, which is a blocked or waiting one of a merging project, becomes an identity package
- * of its own, due now. *done false: it is neither (unknown, or in a package that goes its way), or
- * its package has a plan in DATA/packages/: under its names all members may have been sent. */
+/* The members of a merged package that has no plan wait again. */
+int delivery_index_dissolve(struct delivery_index *ix, const char *package_id,
+                            struct err *e) MUST_CHECK;
+/* The artifact, which waits for a merge or is in an unbuilt merged package, becomes an identity
+ * package of its own, due now. *done false: it is neither, or its package has a plan in
+ * DATA/packages/: under its names all members may have been sent. ERR_NOT_READY during a build. */
 int delivery_index_identity(struct delivery_index *ix, const char *data, const char *object_id,
                             int64_t now_ms, bool *done, struct err *e) MUST_CHECK;
 

@@ -7,13 +7,17 @@
  * target or the target is reached, the first always; DELIVERY_MEMBERS_MAX of them end it as the
  * target does. At most so many rows are read, whatever waits, and only when it is time.
  *
+ * Waiting files hold disk space. So the project also drains if the trigger no longer fits, and once
+ * an upload has been refused, the files from before it stop waiting.
+ *
  * An artifact waits, or is in one package, never both:
  *
  *   waiting               choose     -> member of one that is building
  *   member, building      isolate    -> waiting, or of a blocked package of its own
  *   member, building      regroup    -> waiting, if it had no project when it was packaged alone
- *   member, blocked       identity   -> of an identity package, unless there is a plan already; the
+ *   member, not sealed    identity   -> of an identity package, unless there is a plan already; the
  *                                       others wait
+ *   member, building      dissolve   -> waiting
  *   waiting               identity   -> of an identity package
  *   either                restore    -> member of the package that is on the disk
  *   member, sealed        stays: its package has a plan, under whose names it may have been sent
@@ -27,6 +31,7 @@
 #include "files/package/delivery_index_internal.h"
 #include "files/package/delivery_reader.h"
 #include "files/package/package_load.h"
+#include "store/sql.h"
 
 #define IDENTITY_GROUP 500u
 /* Artifacts cannot be from later than so much: a clock was wrong, and nobody waits for it. */
@@ -161,6 +166,18 @@ static int64_t wait_ends_ms(const struct waiting *w, const struct delivery_merge
     return from_ms > INT64_MAX - rule->max_wait_ms ? INT64_MAX : from_ms + rule->max_wait_ms;
 }
 
+/* 1 if the project has a package that is queued or being sent, 0 if not, or an error. */
+static int is_delivering(struct delivery_index *ix, const char *project, struct err *e)
+{
+    int64_t found = 0;
+    int r = sql_numbers(ix->db,
+                        "SELECT 1 FROM listing_totals WHERE project = ?1"
+                        " AND state IN ('pending', 'sending') LIMIT 1",
+                        SQL_ARGS(SQL_TEXT(slice_cstr(project))), &found, e);
+
+    return r < 0 ? r : (int)found;
+}
+
 static int choose_merged(struct delivery_index *ix, const char *project,
                          const struct delivery_merge_rule *rule, int64_t now_ms, unsigned *made,
                          int64_t *due_ms, struct err *e)
@@ -173,8 +190,21 @@ static int choose_merged(struct delivery_index *ix, const char *project,
     if (r < 0 || !any) {
         return r < 0 ? r : set_draining(ix, project, false, rule, 0, e);
     }
-    w.draining = (w.draining || w.bytes >= rule->trigger) && w.bytes >= rule->target;
+    bool refused =
+        rule->refused_at != 0 && w.oldest <= rule->refused_at && rule->refused_at <= now_ms / 1000;
+    bool unreachable = rule->intake_bytes != 0 && w.bytes + rule->intake_bytes < rule->trigger;
+
+    w.draining = (w.draining || w.bytes >= rule->trigger || refused || unreachable) &&
+                 w.bytes >= rule->target;
     *due_ms = wait_ends_ms(&w, rule, now_ms);
+    if (refused && !w.draining) {
+        /* An undersized package goes last, or a receiver that is always full would make many. */
+        int delivering = is_delivering(ix, project, e);
+        if (delivering < 0) {
+            return delivering;
+        }
+        *due_ms = delivering == 0 ? now_ms : *due_ms;
+    }
     until_ms = *due_ms;
     if (w.draining || *due_ms <= now_ms) {
         *made = 1;
@@ -246,6 +276,13 @@ static int dissolve(struct delivery_index *ix, const char *package_id, struct er
     return r == 0 ? run_for(ix, INDEX_DROP_PACKAGE, package_id, true, "dissolve a package", e) : r;
 }
 
+int delivery_index_dissolve(struct delivery_index *ix, const char *package_id, struct err *e)
+{
+    int r = delivery_index_begin(ix, e);
+
+    return r < 0 ? r : delivery_index_end(ix, dissolve(ix, package_id, e), e);
+}
+
 int delivery_index_isolate(struct delivery_index *ix, const char *package_id,
                            const struct delivery_members *m, const struct delivery_bad *bad,
                            unsigned count, int64_t now_ms, struct err *e)
@@ -308,7 +345,7 @@ int delivery_index_regroup(struct delivery_index *ix, const char *text, struct e
 /* The package that the artifact is in. */
 struct membership {
     char package_id[DELIVERY_PACKAGE_LEN + 1]; /* "": none */
-    bool sealed, blocked, merged;
+    bool sealed, merged;
 };
 
 static int member_of(struct delivery_index *ix, const char *object_id, struct membership *out,
@@ -325,7 +362,6 @@ static int member_of(struct delivery_index *ix, const char *object_id, struct me
         size_t n = id.len < DELIVERY_PACKAGE_LEN ? id.len : DELIVERY_PACKAGE_LEN;
         memcpy(out->package_id, id.ptr, n);
         out->sealed = slice_eq(db_column(st, 1), SLICE("sealed"));
-        out->blocked = slice_eq(db_column(st, 1), SLICE("blocked"));
         out->merged = slice_eq(db_column(st, 2), SLICE(DELIVERY_MERGEWARC));
     }
     sqlite3_reset(st);
@@ -357,8 +393,11 @@ static int make_identity(struct delivery_index *ix, const char *data,
     int r = member_of(ix, a->object_id, &in, e);
     bool in_one = in.package_id[0] != '\0';
 
-    if (r < 0 || (in_one && (!in.merged || !in.blocked || package_planned(data, in.package_id)))) {
+    if (r < 0 || (in_one && (!in.merged || in.sealed || package_planned(data, in.package_id)))) {
         return r;
+    }
+    if (in_one && index_in_progress(ix, in.package_id)) {
+        return err_set(e, ERR_NOT_READY, "the package is being built");
     }
     if (in_one) {
         r = dissolve(ix, in.package_id, e);

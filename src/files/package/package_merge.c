@@ -6,8 +6,8 @@
  * one build. That is never concluded from a call that failed: EIO, EMFILE, ESTALE, no space and no
  * memory end the build, and its members stay together for the next.
  *
- * Before the first byte there must be room for all of them in the file system of packages/, and
- * what uploads are left, too (hole 22): no build fills the disk.
+ * Before the first byte there must be room for all of them in the file system of packages/. On
+ * the data disk, a build also leaves the space that capture needs.
  *
  * Power failure: a temporary file, of any length, which the next start removes.
  *
@@ -23,8 +23,6 @@
 #include "os/os.h"
 #include "store/disk_reserve.h"
 
-#define SPARE_PART  20 /* of the file system, or: */
-#define SPARE_BYTES (UINT64_C(10) << 30)
 #define WAY_OUT_FORMAT \
     "tallyman park identity ID delivers it unmerged; tallyman park retry ID retries the merge"
 
@@ -213,21 +211,15 @@ static int enough_room(struct merge *m)
     char path[PACKAGE_PATH_BYTES];
     uint64_t want = delivery_members_bytes(m->job->members);
     struct os_disk disk;
-    uint64_t spare;
 
     package_path(path, m->job->data, DELIVERY_PACKAGES);
-    if (os_disk(path, &disk) < 0) {
-        return 0; /* the writes will say */
+    bool too_large = os_disk(path, &disk) == 0 && disk.free_bytes < want;
+    int r = disk_reserve_allocate_copy(path, m->fd, want, "the package", m->e);
+    if (r == 0 && too_large) { /* packages/ is a file system of its own */
+        return err_set(m->e, ERR_NO_SPACE, "the package has %llu bytes, and %llu are free in %s",
+                       (unsigned long long)want, (unsigned long long)disk.free_bytes, path);
     }
-    spare = disk.bytes / SPARE_PART < SPARE_BYTES ? disk.bytes / SPARE_PART : SPARE_BYTES;
-    if (disk.free_bytes < spare || disk.free_bytes - spare < want) {
-        return err_set(
-            m->e, ERR_NO_SPACE,
-            "the package has %llu bytes, and %llu are free in %s, of which %llu are reserved",
-            (unsigned long long)want, (unsigned long long)disk.free_bytes, path,
-            (unsigned long long)spare);
-    }
-    return disk_reserve_check(path, want, "the package", m->e);
+    return r;
 }
 
 static int open_payload(struct merge *m, const char *package_id)
@@ -271,13 +263,13 @@ int package_merge(struct package_job *job, const char *package_id,
 {
     struct merge m = {.job = job, .e = e, .fd = -1};
     uint8_t digest[SHA256_LEN];
-    int r = enough_room(&m);
+    int r = warc_zstd_open(&m.zstd, e);
 
     if (r == 0) {
-        r = warc_zstd_open(&m.zstd, e);
+        r = open_payload(&m, package_id);
     }
     if (r == 0) {
-        r = open_payload(&m, package_id);
+        r = enough_room(&m);
     }
     if (r == 0) {
         r = merge_all(&m, facts);

@@ -277,14 +277,20 @@ static bool copy_bytes(const struct artifact_job *job, const struct artifact_fil
 
 /* The whole copy under the temporary name, synced. */
 static bool copy_temp(const struct artifact_job *job, const struct artifact_file *f, int from,
-                      const char *path, struct artifact_verdict *out)
+                      const struct paths *p, struct artifact_verdict *out)
 {
+    const char *path = p->temp;
+    struct err e;
     int to = os_open(path, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, MODE_FILE);
     bool ok = true;
     int r;
 
     if (to < 0) {
         return say_failed(out, to, "create", path);
+    }
+    if (disk_reserve_allocate_copy(p->folder, to, f->size, "the delivery", &e) != 0) {
+        (void)os_close(to);
+        return say(out, ARTIFACT_RETRY, "", "%s", e.text);
     }
     /* A hint, but that there is no room for all of it is known at once this way. */
     r = os_reserve(to, 0, f->size);
@@ -312,16 +318,6 @@ static int name_it(const struct paths *p)
     return r == -EINVAL || r == -ENOSYS ? os_rename(p->temp, p->file) : r;
 }
 
-/* A destination can be on the data disk. */
-static bool leaves_reserve(const struct artifact_file *f, const struct paths *p,
-                           struct artifact_verdict *out)
-{
-    struct err e;
-
-    return disk_reserve_check(p->folder, f->size, "the delivery", &e) == 0 ||
-           say(out, ARTIFACT_RETRY, "", "%s", e.text);
-}
-
 static bool copy_file(const struct artifact_job *job, const struct artifact_file *f,
                       const struct paths *p, struct artifact_verdict *out)
 {
@@ -333,7 +329,7 @@ static bool copy_file(const struct artifact_job *job, const struct artifact_file
     if (!ok) {
         return false;
     }
-    ok = leaves_reserve(f, p, out) && copy_temp(job, f, from, p->temp, out);
+    ok = copy_temp(job, f, from, p, out);
     (void)os_close(from);
     /* The copy took its time: nobody's file may have come there meanwhile. */
     ok = ok && look(job, f, p->file, &found, out);

@@ -624,15 +624,13 @@ def test_T23_a_full_disk(small_disk, make_server, workdir):  # noqa: F811
     refused = []
 
     def send(file):
-        while True:
-            answer = world.append(file, file.told, file.content[file.told:])
-            if answer.status == 204:
-                return
+        answer = world.append(file, file.told, file.content[file.told:])
+        if answer.status != 204:
             no_room(answer)
-            if "upload-offset" in answer.headers:
-                refused.append(file)
-                assert world.stored(file)[:answer.offset] == file.content[:answer.offset]
-                return
+            # A request that arrives once the disk is known to be full is refused without an offset.
+            offset = answer.offset if "upload-offset" in answer.headers else world.head(file)
+            refused.append(file)
+            assert world.stored(file)[:offset] == file.content[:offset]
 
     with concurrent.futures.ThreadPoolExecutor(5) as pool:
         list(pool.map(send, files))

@@ -65,7 +65,9 @@ def test_a_backup_to_a_bucket_links_uploads(start, minio, workdir):
     site, remote = start(), Remote(minio, workdir)
     data, id = site.server.data, site.upload()
     local = data / "uploads" / id
-    site.leave(MARGIN + 5 * MIB)
+    site.leave(MARGIN + len(CONTENT) + 5 * MIB)  # the file's delivery keeps its room
+    note = data / "reserve/files"
+    wait_for(lambda: note.exists() and note.read_text().split()[:1] == [str(len(CONTENT))])
     remote.backup(data)
     site.assert_captures()
     assert (remote.restore()[0] / "uploads" / id).read_bytes() == CONTENT

@@ -57,6 +57,9 @@ static int some_stat(const char *path, struct os_stat *st)
 {
     end_now(path);
     int r = below->stat(path, st);
+    if (r == 0 && strstr(path, ".out") != NULL) { /* the destination is on another disk */
+        st->device++;
+    }
     (void)pthread_mutex_lock(&facts);
     if (is_side(path) && side_is_mounted) {
         *st = (struct os_stat){.device = 99};

@@ -334,7 +334,7 @@ static void add(unsigned n, uint64_t size, int64_t accepted_at)
     done(delivery_index_commit(ix, &e));
 }
 
-static const struct delivery_merge_rule rule = {100, 200, WAIT};
+static const struct delivery_merge_rule rule = {.target = 100, .trigger = 200, .max_wait_ms = WAIT};
 
 static void choose(int64_t now_ms)
 {
@@ -467,7 +467,7 @@ static void test_hole_18_a_backlog_is_not_read(void **state)
         done(delivery_index_add_waiting(ix, &a, &e));
     }
     done(delivery_index_commit(ix, &e));
-    struct delivery_merge_rule large = {4000, 6000, WAIT};
+    struct delivery_merge_rule large = {.target = 4000, .trigger = 6000, .max_wait_ms = WAIT};
     done(delivery_index_choose(ix, "p", &large, NOW_MS, &made, &due_ms, &e));
     assert_int_equal(made, 1); /* the limit ends it as the target would */
     assert_int_equal(number("SELECT member_count FROM packages"), DELIVERY_MEMBERS_MAX);
@@ -480,7 +480,7 @@ static void test_hole_18_a_backlog_is_not_read(void **state)
 
 static void test_no_more_merging(void **state)
 {
-    const struct delivery_merge_rule none = {0, 0, 0};
+    const struct delivery_merge_rule none = {.target = 0, .trigger = 0, .max_wait_ms = 0};
     char project[UPLOAD_PROJECT_MAX + 1];
 
     (void)state;
@@ -558,7 +558,8 @@ static void test_hole_7_bad_members_are_parked_alone(void **state)
     assert_true(ok);
     done(delivery_index_identity(ix, dir, artifact(3, 0, 0).object_id, NOW_MS, &ok, &e));
     assert_false(ok);
-    done(delivery_index_identity(ix, dir, artifact(2, 0, 0).object_id, NOW_MS, &ok, &e));
+    assert_int_equal(delivery_index_identity(ix, dir, artifact(2, 0, 0).object_id, NOW_MS, &ok, &e),
+                     ERR_NOT_READY);
     assert_false(ok); /* it is being built */
     done(delivery_index_identity(ix, dir, artifact(77, 0, 0).object_id, NOW_MS, &ok, &e));
     assert_false(ok);

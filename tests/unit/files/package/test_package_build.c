@@ -317,15 +317,10 @@ static void test_hole_22_room_in_packages(void **state)
     (void)state;
     table.disk = small_disk;
     os_install(&table);
-    disk = (struct os_disk){.bytes = 20000, .free_bytes = 1000 + bytes - 1};
+    disk = (struct os_disk){.bytes = 20000, .free_bytes = bytes - 1};
     assert_int_equal(build(&e), ERR_NO_SPACE);
     assert_int_equal(job.bad_count, 0);
     assert_int_equal(files(), 0);
-    disk.free_bytes = 999;
-    assert_int_equal(build(&e), ERR_NO_SPACE);
-    disk.bytes = UINT64_C(1) << 50; /* no more than 10 GiB stay */
-    disk.free_bytes = (UINT64_C(10) << 30) + bytes - 1;
-    assert_int_equal(build(&e), ERR_NO_SPACE);
     disk.free_bytes++;
     assert_int_equal(build(&e), 0);
     assert_built();

@@ -260,7 +260,8 @@ static int add_waiting(struct world *w, unsigned n, struct err *e)
 /* target 0: the project merges no more. */
 static int choose(struct world *w, uint64_t target, struct err *e)
 {
-    const struct delivery_merge_rule rule = {target, 2 * target, target > 0 ? 1000 : 0};
+    const struct delivery_merge_rule rule = {
+        .target = target, .trigger = 2 * target, .max_wait_ms = target > 0 ? 1000 : 0};
     unsigned made = 0;
     int64_t due_ms;
     int r = delivery_index_choose(w->ix, "alpha", &rule, (NOW + 100) * MS, &made, &due_ms, e);
