@@ -274,5 +274,6 @@ static const struct arg_option options[] = {
 const struct command_style artifact_styles[] = {
     {"get-artifact", .options = options, .run = run, .print = print_lines},
     {"release-artifacts", .run = run_release,
-     .help = "Exits with 1 unless every file is released or archived.\n"},
+     .help = "OBJECT_IDS is one argument, with commas between the IDs.\n"
+             "Exits with 1 unless every file is released or archived.\n"},
     {0}};

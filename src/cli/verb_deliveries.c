@@ -26,7 +26,7 @@ static void print_what(struct slice item)
 {
     struct slice package, members;
 
-    if (json_member(item, SLICE("package"), &package) &&
+    if (api_text(item, "filename").len == 0 && json_member(item, SLICE("package"), &package) &&
         json_member(package, SLICE("members"), &members)) {
         api_print(package, "{member_count} files in one");
     } else {

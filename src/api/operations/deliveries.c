@@ -51,7 +51,7 @@ static void put_row(struct buf *b, const struct delivery_view *v)
     jw_cstr(b, "package_id", v->package_id);
     jw_cstr(b, "project", v->project);
     /* Of a merged package: its size, and of its artifacts only the first one's id and time. */
-    if (!merged) {
+    if (!merged || v->members == 1) {
         put_some(b, "filename", v->filename);
     }
     jw_uint(b, "size_bytes", v->package_bytes);
@@ -129,7 +129,7 @@ static const struct field delivery[] = {
     FIELD(TEXT, "object_id", "The file's id, or that of a package's first file"),
     FIELD(TEXT, "package_id", "The package's id"),
     FIELD(TEXT, "project", "Its project"),
-    FIELD(TEXT, "filename", "Absent for merged packages", .optional = true),
+    FIELD(TEXT, "filename", "Absent for a package of several files", .optional = true),
     FIELD(INT, "size_bytes", "The package's size"),
     FIELD(TEXT, "checksum", "Absent for merged packages", .optional = true),
     FIELD(TIME, "accepted_at", "When the file was accepted", .optional = true),

@@ -48,8 +48,10 @@
     "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2 ", d.verified_no FROM deliveries d"                      \
     " INDEXED BY deliveries_verified CROSS JOIN packages p ON p.package_id = d.package_id" MEMBERS \
     " WHERE d.verified_no > ?1 ORDER BY d.verified_no"
-#define MEMBERS_SQL                                                   \
-    "SELECT object_id, offset_bytes, size_bytes FROM package_members" \
+#define MEMBERS_SQL                                                                  \
+    "SELECT object_id, offset_bytes, size_bytes, iif(?2,"                            \
+    " (SELECT filename FROM artifacts a WHERE a.object_id = m.object_id), '') FROM " \
+    "package_members m"                                                              \
     " WHERE package_id = ?1 ORDER BY ordinal"
 
 struct reading {
@@ -133,25 +135,33 @@ static bool wanted(const struct reading *rd)
 
     return (rd->cutoff == 0 || v->accepted_at > rd->cutoff) &&
            (!q->by_state || v->state == q->state) &&
-           (q->name == NULL || strcasestr(v->filename, q->name) != NULL) &&
            (q->project == NULL || strcmp(v->project, q->project) == 0);
 }
 
-/* Of a merged package: which artifacts it is made of, and where each is in it. */
-static int list_members(struct reading *rd, struct err *e)
+static bool name_matches(const struct reading *rd, const char *filename)
+{
+    return rd->q->name == NULL || (filename != NULL && strcasestr(filename, rd->q->name) != NULL);
+}
+
+/* Of a merged package: which artifacts it is made of, and where each is in it. *matches: one of the
+ * package's files has the name that is searched for. */
+static int list_members(struct reading *rd, bool *matches, struct err *e)
 {
     struct sqlite3_stmt *st = rd->members;
     struct buf *b = &rd->list;
     int r;
 
+    *matches = name_matches(rd, rd->view.filename);
     if (strcmp(rd->view.packager, DELIVERY_MERGEWARC) != 0) {
         return 0;
     }
     buf_clear(b);
     buf_put_char(b, '[');
     db_bind_text(st, 1, slice_cstr(rd->view.package_id));
+    db_bind_int(st, 2, *matches ? 0 : 1); /* whether names are needed */
     r = db_step(st, "read members", e);
     while (r > 0) {
+        *matches = *matches || name_matches(rd, (const char *)sqlite3_column_text(st, 3));
         buf_put_cstr(b, b->len > 1 ? ",{\"object_id\":" : "{\"object_id\":");
         json_put_string(b, db_column(st, 0));
         buf_printf(b, ",\"offset\":%lld,\"size\":%lld}", (long long)sqlite3_column_int64(st, 1),
@@ -176,6 +186,7 @@ static int walk(struct reading *rd, struct sqlite3_stmt *st,
         struct slice project = db_column(st, VIEW_PROJECT);
         /* What is another project's need not be understood. */
         bool skip = rd->q->project != NULL && !slice_eq(project, slice_cstr(rd->q->project));
+        bool matches = false;
 
         /* At least one, so that a slow disk cannot keep it where it is. */
         if (shown == rd->q->limit ||
@@ -185,12 +196,12 @@ static int walk(struct reading *rd, struct sqlite3_stmt *st,
         }
         r = skip ? 0 : delivery_view_take(st, &rd->view, e);
         if (r == 0 && !skip && wanted(rd)) {
-            r = list_members(rd, e);
+            r = list_members(rd, &matches, e);
         }
         if (r < 0) {
             return r;
         }
-        if (!skip && wanted(rd)) {
+        if (matches) {
             if (!row(ctx, &rd->view)) {
                 out->more = true;
                 return 0;

@@ -100,6 +100,10 @@ def test_holes_18_19_20_chosen_shown_and_back_without_the_database(world):
     assert all(r["package"]["packager"] == "mergewarc" and r["package"]["member_count"] == 3 for r in rows)
     listed = world.server.cli("deliveries", check=0).stdout
     assert listed.count("  verified  900 bytes  3 files in one\n") == 2, listed
+    for file in sent:
+        found = world.server.cli("deliveries", "--name", file.name.upper(), "--json", check=0).stdout.splitlines()
+        named = {other.id for other in sent if file.name in other.name}
+        assert {json.loads(row)["package_id"] for row in found} == {id for id in before if named & set(before[id])}
     shown = [json.loads(line) for line in world.server.cli("packages", check=0).stdout.splitlines()]
     assert [len(row["package"]["members"]) for row in shown if row["type"] == "package"] == [3, 3]
     manifests = [p for p in world.place.rglob("*.manifest.jsonl")]
@@ -129,6 +133,7 @@ def test_hole_6_7_a_bad_file_stops_no_other_and_is_sent_as_it_is_when_asked_for(
     wait_all(world, [files[0], files[2]])
     bad = world.delivery(files[1])
     assert bad["error"] and "park identity" in bad["way_out"] and bad["package"]["members"] == 1
+    assert f"bytes  {files[1].name}\n" in world.server.cli("park", "list", check=0).stdout
     check_places(world, [files[0], files[2]])
     assert "packaged" not in world.server.cli("park", "identity", files[1].id, check=0).stderr
     wait_all(world, files)
