@@ -3,19 +3,16 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import fs from 'node:fs'
 import https from 'node:https'
-import { consoleSnippets, isUpload, printedSnippets, withAddress, withToken } from './printed.mjs'
+import { consoleSnippets, guideSnippet, isUpload, printedSnippets, withAddress, withToken } from './printed.mjs'
+import { healthCheckSnippet, loaderSnippet } from './released_snippets.mjs'
 import { newVisitor, startApp } from './router_app.mjs'
-import { freePort, Process, TALLYMAN, Tallyman, until } from './server.mjs'
+import { freePort, HANG_MS, Process, TALLYMAN, Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 
 // The proxies hold other requests for a minute or more, so a page that waits for one misses this limit.
 const PAGE_LIMIT_MS = 55000
 
 const isHtml = ({ code }) => code.startsWith('<')
-const guideSnippet = (url, token) => withAddress(printedSnippets().find(isHtml).code, url).replace('tmc_…', token)
-// Versions up to 0.5.0 printed this snippet, which blocks the page until the script loads or fails.
-const loaderSnippet = (url, token) => `<script src="${url}/static/loader.js"
-  data-project-token="${token}" data-api-host="${url}" data-defaults="2025-05-24"></script>`
 
 async function startServer(world, name) {
   const server = new Tallyman(world.dir, name)
@@ -49,7 +46,7 @@ const close = (page) => page.context().close()
 const stored = (server, event) => until(`${event} is stored`, async () => {
   const rows = await server.query(`SELECT distinct_id, properties FROM events WHERE event = '${event}'`, 'shop')
   return rows.length > 0 && rows
-}, 90, 500)
+}, { pause: 500 })
 
 standalone('outage: a page with any printed snippet paints and runs its scripts', async (world) => {
   const { server, token } = await startServer(world, 'outage')
@@ -59,17 +56,17 @@ standalone('outage: a page with any printed snippet paints and runs its scripts'
   const codes = new Set(printed.map(({ code }) => withToken(withAddress(code.trim(), server.url), token)))
   const { url, addSite } = await startApp(world)
   const sites = [...codes].map((code, number) => ({ code, root: `/${number}` }))
-  assert.equal(sites.filter(isHtml).length, 2, 'the guide and the console agree, and hash routes add one snippet')
+  assert.equal(sites.filter(isHtml).length, 4, 'the guides and the console agree: plain, hash routes, exceptions and cookieless')
   for (const { root, code } of sites) await addSite(root, code, 'path')
 
   async function visitAll() {
-    // A bundled posthog-js adds a script for its configuration, which delays the load event.
-    for (const site of sites) await close(await visit(`${url}${site.root}/`, isHtml(site) ? 'load' : 'domcontentloaded'))
+    // A pending script delays the load event.
+    for (const site of sites) await close(await visit(`${url}${site.root}/`, 'domcontentloaded'))
   }
   await whileHanging(server, visitAll)
   await server.stop()
   await visitAll()
-}, { seconds: 400, pool: 'browser' })
+}, { pool: 'browser' })
 
 standalone('outage: calls right after the HTML snippet take effect once', async (world) => {
   const { server, token } = await startServer(world, 'early')
@@ -97,7 +94,35 @@ standalone('outage: calls right after the HTML snippet take effect once', async 
   assert.deepEqual(await page.evaluate('[...before, typeof id]'), [undefined, undefined, undefined, 'string'])
   await Promise.all([refusing, page].map(close))
   await server.stop()
-}, { seconds: 300, pool: 'browser' })
+}, { pool: 'browser' })
+
+standalone('outage: a cached SDK starts without the server, and keeps an opt-out and a campaign', async (world) => {
+  const { server, token } = await startServer(world, 'cached')
+  const { url, addSite } = await startApp(world)
+  await addSite('/shop', guideSnippet(server.url, token), 'path')
+  await addSite('/refusing', `${guideSnippet(server.url, token)}<script>posthog.opt_out_capturing()</script>`, 'path')
+  async function open(page, path) {
+    await page.goto(url + path, { waitUntil: 'domcontentloaded' })
+    await page.waitForFunction('posthog.__loaded')
+  }
+  const pages = [await visit(`${url}/shop/`), await visit(`${url}/shop/`), await visit(`${url}/shop/`)]
+  const [buyer, duringHang, duringStop] = pages
+
+  await whileHanging(server, async () => {
+    await open(duringHang, '/refusing/')
+    await open(buyer, '/shop/?utm_campaign=spring')
+    await buyer.waitForFunction("posthog.getSessionProperty('utm_campaign')")
+    await buyer.evaluate("history.replaceState(null, '', '/shop/login'); void posthog.capture('login')")
+  })
+  assert.equal(JSON.parse((await stored(server, 'login'))[0].properties).utm_campaign, 'spring')
+  await server.stop()
+  await open(duringStop, '/refusing/')
+  for (const page of [duringHang, duringStop]) {
+    await open(page, '/shop/')
+    assert.equal(await page.evaluate('posthog.has_opted_out_capturing()'), true)
+  }
+  await Promise.all(pages.map(close))
+}, { pool: 'browser' })
 
 // Each writes a configuration that keeps the site on loopback, and returns the command that runs it.
 const PROXIES = {
@@ -117,7 +142,7 @@ const PROXIES = {
 async function startProxy(world, name, server) {
   const dir = fs.mkdtempSync(`${world.dir}/${name}`)
   const url = `https://127.0.0.1:${await freePort()}`
-  const run = (program, ...args) => execFileSync(program, args, { cwd: dir, stdio: 'pipe', timeout: 60000 })
+  const run = (program, ...args) => execFileSync(program, args, { cwd: dir, stdio: 'pipe', timeout: HANG_MS })
   run('openssl', 'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-subj', '/CN=test',
     '-addext', 'subjectAltName=IP:127.0.0.1', '-out', 'cert.pem', '-keyout', 'key.pem')
   fs.writeFileSync(`${dir}/tallyman.json`, JSON.stringify({ listen: new URL(server.url).host }))
@@ -140,29 +165,30 @@ for (const name of Object.keys(PROXIES)) {
     const host = await startProxy(world, name, server)
     const { url, addSite } = await startApp(world)
     await addSite('/loader', `${loaderSnippet(host, token)}<script>window.posthog?.capture('loader')</script>`, 'path')
-    await addSite('/guide', `${guideSnippet(host, token)}<script>posthog.capture('guide')</script>`, 'path')
+    await addSite('/checking', `${healthCheckSnippet(host, token)}<script>posthog.capture('checking')</script>`, 'path')
+    await addSite('/guide', guideSnippet(host, token), 'path')
     await addSite('/bundled', `posthog.init('${token}', { api_host: '${host}' })`, 'path')
     const open = await visit(`${url}/loader/`)
     await stored(server, 'loader')
 
     async function visitOthers() {
-      for (const root of ['loader', 'bundled']) await close(await visit(`${url}/${root}/`))
+      for (const root of ['loader', 'guide', 'bundled']) await close(await visit(`${url}/${root}/`))
     }
     // Both pages' requests begin first, so they outlast the timeouts of the other pages' scripts.
     const waiting = await whileHanging(server, async () => {
       const body = JSON.stringify({ api_key: token, event: 'waited', distinct_id: 'u1' })
       await open.evaluate(`void (window.sent = fetch('${host}/capture', { method: 'POST', body: '${body}' }))`)
-      const page = await visit(`${url}/guide/`)
+      const page = await visit(`${url}/checking/`)
       await visitOthers()
       return page
     })
     assert.equal(await open.evaluate('sent.then((response) => response.status)'), 200)
     await stored(server, 'waited')
-    await stored(server, 'guide')
+    await stored(server, 'checking')
     await Promise.all([open, waiting].map(close))
 
     await server.stop()
-    await close(await visit(`${url}/guide/`))
+    await close(await visit(`${url}/checking/`))
     await visitOthers()
-  }, { seconds: 400, pool: 'browser' })
+  }, { pool: 'browser' })
 }

@@ -7,6 +7,12 @@ const FENCE = /^ *```(\w*).*\n([^]*?)^ *```$/gm
 
 const read = (file) => fs.readFileSync(`${process.env.ROOT}/${file}`, 'utf8')
 
+// The guide's HTML snippet, with another line of options if one is given.
+export function htmlSnippet(options = '') {
+  const [, , code] = [...read('docs/guides/capture.md').matchAll(FENCE)].find(([, language]) => language === 'html')
+  return options ? code.replace(/( +)defaults: .*\n/, (line, indent) => line + indent + options) : code
+}
+
 function ofPage(where) {
   const text = read(where)
   const blocks = [...text.matchAll(FENCE)].map(([, language, code]) => ({ language, code }))
@@ -16,6 +22,7 @@ function ofPage(where) {
     .filter(({ code }) => !code.includes('new EventSource(')) // reads the history, and sends nothing
     .filter(({ code }) => !code.includes('from "tallyman"')) // the history client has tests of its own
     .filter(({ code }) => !/createUpload|sendUpload/.test(code)) // tus_backend.mjs runs these
+    .map(({ code }) => ({ code: /^\w+: /.test(code) ? htmlSnippet(code) : code }))
   // The manual prints the code that records views once, for the SDKs that need it.
   const router = snippets.find(({ code }) => code.includes('function recordView'))
   return snippets.filter((snippet) => snippet !== router)
@@ -51,6 +58,8 @@ export async function consoleSnippets(page, server, token, cookieless = false) {
   })`)
   return all.filter(({ where }) => !/, (Node\.js|Python)$/.test(where))
 }
+
+export const guideSnippet = (url, token) => withToken(withAddress(htmlSnippet(), url), token)
 
 export const isUpload = ({ code }) => code.includes('new Uppy')
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import fs from 'node:fs'
 import http from 'node:http'
 import { launched } from './browser.mjs'
-import { request, Tallyman, until } from './server.mjs'
+import { HANG_MS, request, Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 
 const OLD_KEY = `phc_${'Old'.repeat(14)}`
@@ -40,7 +40,7 @@ async function start(world, name) {
 async function newVisitor() {
   const context = await (await launched()).newContext({ extraHTTPHeaders: { 'X-Country': 'NZ' } })
   const page = await context.newPage()
-  page.setDefaultTimeout(60000)
+  page.setDefaultTimeout(HANG_MS)
   page.failed = []
   page.on('response', (r) => r.status() >= 400 && page.failed.push(r.url()))
   return page
@@ -54,7 +54,7 @@ async function open(page, url) {
 const stored = (server, project, events) => until(`${events} are stored`, async () => {
   const rows = await server.query('select event, distinct_id, properties from events', project)
   return events.every((name) => rows.some((row) => row.event === name)) && rows
-}, 120, 1000)
+}, { pause: 1000 })
 
 const profile = async (server, id) => JSON.parse(await server.cli('person', 'find', 'shop', id, '--json')).properties
 
@@ -78,7 +78,7 @@ standalone('posthog-js: the inline snippet loads the SDK, exceptions and web vit
   }
   assert.deepEqual((await server.api('/api/v1/status')).problems, [])
   await server.stop()
-}, { seconds: 300, pool: 'browser' })
+}, { pool: 'browser' })
 
 standalone('posthog-js: with an adopted key, visitors keep their identity and their opt-out, and lose their flags', async (world) => {
   const { server, site } = await start(world, 'adopted')
@@ -114,7 +114,7 @@ standalone('posthog-js: with an adopted key, visitors keep their identity and th
   }
   assert.equal(await refusing.evaluate('posthog.has_opted_out_capturing()'), true)
   const rows = await stored(server, 'shop', ['anonymous', 'ann'])
-  await until('the first touch', async () => (await profile(server, 'ann')).$initial_host, 60, 500)
+  await until('the first touch', async () => (await profile(server, 'ann')).$initial_host, { pause: 500 })
   assert.deepEqual(new Set(rows.map((row) => row.distinct_id)), new Set(['ann', device]))
   for (const row of rows) assert.equal(JSON.parse(row.properties).$geoip_country_code, 'NZ')
   assert.doesNotMatch(rows.find((row) => row.event === 'anonymous').properties, /price-test/)
@@ -127,4 +127,4 @@ standalone('posthog-js: with an adopted key, visitors keep their identity and th
   for (const page of [ann, anonymous, refusing]) await page.context().close()
   await previous.stop()
   await server.stop()
-}, { seconds: 300, pool: 'browser' })
+}, { pool: 'browser' })

@@ -16,35 +16,39 @@ const COOKIELESS = "cookieless_mode: 'always'";
 const HASH_ROUTES =
   'capture_pageview: { path: true, hash: true }, disable_capture_url_hashes: false';
 
-/** The arguments of `posthog.init`. @param {string} token @param {string} host @param {string[]} options */
-function initArguments(token, host, options) {
-  const all = [`api_host: '${host}'`, "defaults: '2025-05-24'", ...options];
-  return `'${token}', { ${all.join(', ')} }`;
-}
+/** @param {string} host @param {string[]} options */
+const allOptions = (host, options) => [`api_host: '${host}'`, "defaults: '2025-05-24'", ...options];
 
 /** @param {string} token @param {string} host @param {string[]} options @returns {Record<string, string>} */
 const snippets = (token, host, options) => ({
   'PostHog, browser': `import posthog from 'posthog-js';
 
-posthog.init(${initArguments(token, host, options)});
+posthog.init('${token}', { ${allOptions(host, options).join(', ')} });
 posthog.capture('signup', { plan: 'pro' });`,
   // posthog-js expects an array of calls, with the arguments of `init` in its field `_i`.
+  // Tag managers accept only ES5 syntax, and a comment would break a site that joins its lines.
   'PostHog, HTML': `<script>
-  ((token, options) => {
-    if (window.posthog?.init) return;
-    // Record calls until posthog-js has loaded, which then replays them.
-    const isMethod = (name) => !/^(_|Symbol|then$|posthog$)/.test(String(name));
-    const recorder = (fields) => new Proxy(Object.assign([], fields), {
-      get: (calls, name) => name in calls || !isMethod(name)
-        ? calls[name] : (...args) => { calls.push([name, ...args]); },
-    });
-    window.posthog = recorder({ _i: [[token, options, 'posthog']], people: recorder() });
-    // A pending script would delay the page's load event, so wait for the server first.
-    const script = document.createElement('script');
+  (function (token, options) {
+    if (window.posthog && window.posthog.init) return;
+    function recorder() {
+      return new Proxy([], {
+        get: function (calls, name) {
+          if (name in calls || /^(_|Symbol|then$|posthog$)/.test(String(name))) return calls[name];
+          return function () { calls.push([name].concat([].slice.call(arguments))); };
+        },
+      });
+    }
+    window.posthog = recorder();
+    window.posthog.people = recorder();
+    window.posthog._i = [[token, options, 'posthog']];
+    var script = document.createElement('script');
+    script.async = true;
     script.src = options.api_host + '/static/array.js';
-    const load = () => document.head.append(script);
-    fetch(options.api_host + '/healthz', { mode: 'no-cors' }).then(load, load);
-  })(${initArguments(token, host, options)});
+    if (document.currentScript) script.nonce = document.currentScript.nonce;
+    document.head.appendChild(script);
+  })('${token}', {
+    ${allOptions(host, options).join(',\n    ')},
+  });
 </script>`,
   'PostHog, Node.js': `import { PostHog } from 'posthog-node';
 
