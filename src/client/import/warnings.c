@@ -21,6 +21,7 @@
 struct import_recent_row {
     struct uuid uuid;
     uint64_t line;
+    size_t name_offset; /* in file_names */
     uint32_t checksum;
 };
 
@@ -59,25 +60,39 @@ static void check_shared_id(struct import_warnings *w, const struct import_event
 {
     struct import_file_warnings *f = &w->file;
 
-    if (f->recent == NULL) {
-        f->recent = calloc(RECENT_ROWS, sizeof *f->recent);
+    if (w->recent == NULL) {
+        w->recent = calloc(RECENT_ROWS, sizeof *w->recent);
     }
-    if (f->recent == NULL || f->warned_of_shared_id || uuid_is_zero(&event->new_uuid)) {
+    if (!f->is_named) {
+        f->is_named = true;
+        f->name_offset = w->file_names.len;
+        buf_put(&w->file_names, f->name, strlen(f->name) + 1);
+    }
+    if (w->recent == NULL || w->file_names.failed || uuid_is_zero(&event->new_uuid)) {
         return;
     }
-    struct import_recent_row row = {event->new_uuid, f->line,
+    struct import_recent_row row = {event->new_uuid, f->line, f->name_offset,
                                     crc32c(0, event->text.ptr, event->text.len)};
     struct import_recent_row *slot =
-        &f->recent[crc32c(0, &row.uuid, sizeof row.uuid) % RECENT_ROWS];
+        &w->recent[crc32c(0, &row.uuid, sizeof row.uuid) % RECENT_ROWS];
 
-    if (memcmp(&slot->uuid, &row.uuid, sizeof row.uuid) == 0 && slot->checksum != row.checksum) {
+    if (!f->warned_of_shared_id && uuid_cmp(&slot->uuid, &row.uuid) == 0 &&
+        slot->checksum != row.checksum) {
         struct slice id = text_shorten(event->id, 100);
+        char of_file[320] = "";
 
+        if (slot->name_offset != row.name_offset) {
+            struct slice name =
+                text_shorten(slice_cstr(w->file_names.ptr + slot->name_offset), 300);
+
+            (void)snprintf(of_file, sizeof of_file, " of \"%.*s\"", (int)name.len, name.ptr);
+        }
         f->warned_of_shared_id = true;
         warn(w,
-             "this row differs from line %" PRIu64 ", but has the same event name and ID \"%.*s\", "
+             "this row differs from line %" PRIu64
+             "%s, but has the same event name and ID \"%.*s\", "
              "so only one is kept; if they are separate events, pass a unique column as --id",
-             slot->line, (int)id.len, id.ptr);
+             slot->line, of_file, (int)id.len, id.ptr);
     }
     *slot = row;
 }
@@ -176,8 +191,12 @@ static void check_period(struct import_warnings *w, const struct import_event *e
         timefmt_us(when, p->first_live_us);
         warn(w,
              "the import overlaps the project's live events, or an earlier import with another "
-             "source; what both recorded counts twice unless it has the same ID. If they record "
+             "source; what both recorded counts twice unless it has the same ID. %s record "
              "the same activity, pass --before %.19sZ",
+             w->options->before != NULL
+                 ? "Test events from before you went live also cause this warning; in that case, "
+                   "keep your --before. Otherwise, if both"
+                 : "If they",
              when);
     }
     if (!w->warned_of_erasure && p->last_erasure_us != 0 && time_us < p->last_erasure_us) {
@@ -241,7 +260,6 @@ void import_warnings_add(struct import_warnings *w, const char *file, uint64_t l
 void import_warnings_end_file(struct import_warnings *w)
 {
     report_shift(w);
-    free(w->file.recent);
     w->file = (struct import_file_warnings){0};
 }
 
@@ -253,4 +271,6 @@ void import_warnings_end(struct import_warnings *w)
     }
     import_project_free(&w->project);
     buf_free(&w->name);
+    buf_free(&w->file_names);
+    free(w->recent);
 }

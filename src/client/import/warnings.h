@@ -14,12 +14,15 @@ struct import_warnings {
     struct import_project project;
     bool has_events, zone_applies;
     bool warned_of_overlap, warned_of_erasure;
-    struct buf name; /* scratch */
+    struct buf name;                  /* scratch */
+    struct import_recent_row *recent; /* with --id: a cache of all files' rows by UUID */
+    struct buf file_names;            /* of those files, each with its NUL */
     struct import_file_warnings {
         const char *name;
         uint64_t line;
         bool warned_of_ids, warned_of_times, warned_of_fraction, warned_of_shared_id;
-        struct import_recent_row *recent; /* with --id: a cache of rows by UUID */
+        bool is_named; /* in file_names, at name_offset */
+        size_t name_offset;
         uint64_t processed, shifted; /* Mixpanel's rows with a processing time, and far from it */
         uint64_t shifted_line;
         int64_t shift_s;

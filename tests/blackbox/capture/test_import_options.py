@@ -124,7 +124,10 @@ def test_different_rows_that_share_an_id_get_a_warning(client, workdir):
     assert dry_run(client, HEADER + hat + hat + distinct, *flags) == ""
     (workdir / "early").write_text(HEADER + hat)
     (workdir / "late").write_text(HEADER + scarf)
-    assert run(client.server, client, workdir / "early", workdir / "late", *flags) == ((0, 2, 0), "")
+    (workdir / "copy").write_text(HEADER + hat)
+    assert run(client.server, client, workdir / "early", workdir / "copy", *flags) == ((0, 2, 0), "")
+    totals, warning = run(client.server, client, workdir / "early", workdir / "late", *flags)
+    assert totals == (0, 2, 0) and f'late:2: this row differs from line 2 of "{workdir / "early"}", but' in warning
 
 
 def test_a_zone_that_shifts_umami_times_gets_a_warning(client):
@@ -160,6 +163,7 @@ def test_the_overlap_warning_gives_the_time_for_before(client):
     [limit] = re.findall(r"input:2: .* --before (\S+)", warning)
     assert limit == rfc3339(now - 600)[:19] + "Z"
     assert load(client, text, "--before", limit) == ((1, 0, 0, 2), "")
+    assert "Test events" not in warning and "keep your --before" in dry_run(client, text, "--before", rfc3339(now))
     assert load(client, text)[1] == warning
 
 
