@@ -198,6 +198,33 @@ static int check_report_zone(struct call *call, struct err *e)
     return zone->given ? manage_check_time_zone(zone, e) : 0;
 }
 
+/* A trend without rank_by is ranked by the measure that the console charts. The result's
+ * pointer is NULL if memory runs out. */
+static struct slice ranked_request(struct call *call, const struct saved_query *q)
+{
+    struct slice request = member_or_null(q->text, "request"), value;
+    char measure[32] = "";
+    size_t index = 0;
+
+    (void)json_member_text(q->text, SLICE("measure"), measure, sizeof measure);
+    while (index < FIRST_OF_TRAFFIC && strcmp(measure, measures[index]) != 0) {
+        index++;
+    }
+    if (!slice_eq(q->kind, SLICE("trend")) || json_type_of(request) != JSON_OBJECT ||
+        json_member(request, SLICE("rank_by"), &value) ||
+        index >= (json_member(request, SLICE("sum"), &value) ? FIRST_OF_TRAFFIC : FIRST_OF_SUMS)) {
+        return request;
+    }
+    struct buf ranked = {0};
+    buf_put(&ranked, request.ptr, request.len - 1); /* without its closing brace */
+    jw_cstr(&ranked, "rank_by", measure);
+    jw_end_object(&ranked);
+    request = (struct slice){ranked.failed ? NULL : arena_copy(call->arena, buf_slice(&ranked)),
+                             ranked.len};
+    buf_free(&ranked);
+    return request;
+}
+
 static int run_report(struct call *call, struct err *e)
 {
     struct saved_query q = named_query(call);
@@ -207,7 +234,11 @@ static int run_report(struct call *call, struct err *e)
         return r;
     }
     jw_text(call->out, "kind", q.kind);
-    r = become_report(call, q.kind, member_or_null(q.text, "request"), e);
+    struct slice request = ranked_request(call, &q);
+    if (request.ptr == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the request");
+    }
+    r = become_report(call, q.kind, request, e);
     if (r == ERR_INVALID_REQUEST) {
         return err_set(e, ERR_CONFLICT, "cannot read this saved report; replace or delete it");
     }

@@ -162,3 +162,19 @@ def test_tables_as_csv(site):
     assert analyze(site, "traffic", "--format", "csv", "--table", "page", check=2).stderr.endswith("exit_pages\n")
     assert "--format" in analyze(site, "trend", "--table", "totals", check=2).stderr
     assert "spreadsheet" in analyze(site, "trend", "--format", "xlsx", check=2).stderr
+
+
+@pytest.mark.costly
+def test_a_saved_trend_is_ranked_by_its_measure_unless_it_has_rank_by(site):
+    shop = Client(site.server)
+    site.server.allow_queries()
+    batch = [{"event": "paid", "distinct_id": user, "timestamp": "2025-03-24T10:00:00Z",
+              "properties": {"plan": plan, "amount": amount}}
+             for user, plan, amount in [("ann", "small", 1), ("bob", "small", 1), ("cat", "large", 90)]]
+    assert shop.request("POST", "/batch", {"api_key": shop.token, "batch": batch}).status == 200
+    site.server.settle()
+    request = {**DAYS, "breakdown": "plan", "sum": "amount", "limit": 1}
+    for saved, measure, first in [(request, "sum", "large"), (request, "persons", "small"), ({}, "events", None),
+                                  (request | {"rank_by": "persons"}, "sum", "small")]:
+        save(shop, "a", "trend", saved, replace=True, measure=measure)
+        assert shop.request("GET", "saved-reports/result?name=a").json["result"]["totals"][0]["value"] == first
