@@ -123,3 +123,11 @@ struct machine machine_measure(const char *root)
     }
     return m;
 }
+
+uint64_t machine_own_memory_bytes(void)
+{
+    char text[TEXT_BYTES];
+
+    read_text("/proc/self", "status", text);
+    return (number_at(after(text, "RssAnon:")) + number_at(after(text, "VmSwap:"))) * 1024;
+}

@@ -13,4 +13,8 @@ struct machine {
  * and their ancestors. A value that cannot be read is 0. `root` is "" outside of tests. */
 struct machine machine_measure(const char *root);
 
+/* The memory that this process has allocated and used, in RAM or in swap. Mapped files do not
+ * count. 0 if it cannot be read. */
+uint64_t machine_own_memory_bytes(void);
+
 #endif

@@ -64,6 +64,7 @@ static const char *const environment[] = {
     "LANG=",
     "LC_ALL=",
     "TZ=",
+    "TZDIR=",
     "LD_PRELOAD=",
     "LD_LIBRARY_PATH=",
     "ASAN_OPTIONS=",

@@ -145,6 +145,7 @@ void sandbox_allow_libraries(struct sandbox *s)
     sandbox_allow(s, getenv("SSL_CERT_FILE"), SANDBOX_READ);
     sandbox_allow(s, getenv("SSL_CERT_DIR"), SANDBOX_READ);
     sandbox_allow(s, getenv("CURL_CA_BUNDLE"), SANDBOX_READ);
+    sandbox_allow(s, getenv("TZDIR"), SANDBOX_READ);
     sandbox_allow(s, "/dev/null", SANDBOX_READ | SANDBOX_WRITE);
     if (core_directory(core, sizeof core)) {
         sandbox_allow(s, core, SANDBOX_WRITE);

@@ -1,7 +1,6 @@
 /* A setting that could change a result is refused rather than ignored. */
 #include "api/clickhouse_http/request.h"
 
-#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -12,11 +11,11 @@
 #include "events/schema/sql.h"
 #include "net/net.h"
 #include "os/os.h"
+#include "os/tzdata.h"
 #include "json/read.h"
 
-#define ID_BYTES_MAX   128u
-#define ZONE_BYTES_MAX 64u
-#define SHOWN(text)    (int)((text).len < 80 ? (text).len : 80), (text).ptr
+#define ID_BYTES_MAX 128u
+#define SHOWN(text)  (int)((text).len < 80 ? (text).len : 80), (text).ptr
 
 /* X(name, value): settings that clients may send, and their values in system.settings. Only those
  * that take_pair names have an effect. */
@@ -128,17 +127,11 @@ static int take_number(struct slice name, struct slice value, uint64_t *out, str
 /* ClickHouse checks that the zone exists. */
 static int take_zone(struct client_query *q, struct slice zone, struct client_error *e)
 {
-    bool fits = zone.len <= ZONE_BYTES_MAX;
-
-    for (size_t i = 0; fits && i < zone.len; i++) {
-        char c = zone.ptr[i];
-
-        fits = isalnum((unsigned char)c) || (i != 0 && c != '\0' && strchr("/_+-", c) != NULL);
-    }
     q->zone = zone.len != 0 ? zone : SLICE("UTC");
-    return fits ? 0
-                : client_fail(e, CODE_BAD_ARGUMENTS,
-                              "session_timezone must be a name like Europe/Berlin");
+    return tzdata_is_name(q->zone)
+               ? 0
+               : client_fail(e, CODE_BAD_ARGUMENTS,
+                             "session_timezone must be a name like Europe/Berlin");
 }
 
 static int take_pair(struct client_query *q, struct options *o, struct slice name,

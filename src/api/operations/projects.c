@@ -19,6 +19,7 @@
 #include "files/package/deleted_project.h"
 #include "files/package/retention.h"
 #include "os/os.h"
+#include "os/tzdata.h"
 #include "pipeline/export.h"
 #include "store/destination/settings.h"
 #include "store/pipelines/exports.h"
@@ -31,8 +32,6 @@
 #include "store/refusals.h"
 #include "store/restore/review.h"
 #include "worker/job.h"
-
-#define ZONE_FILES "/usr/share/zoneinfo/"
 
 static const char *const cookieless_days[] = {"utc", "visitor", NULL};
 
@@ -155,21 +154,15 @@ static int create_project(struct call *call, struct err *e)
  * the system's list, if that is installed. */
 int manage_check_time_zone(const struct input *zone, struct err *e)
 {
-    char path[sizeof ZONE_FILES + PROJECT_ZONE_MAX];
-    struct os_stat st;
-
     if (zone->text.len == 0) { /* an empty one removes the setting */
         return 0;
     }
     if (analysis_check_zone(zone->text, e) != 0) {
         return e->code;
     }
-    (void)snprintf(path, sizeof path, ZONE_FILES "%s", zone->text.ptr);
-    if (os_stat(ZONE_FILES "Europe/Berlin", &st) == 0 &&
-        (os_stat(path, &st) != 0 || !S_ISREG(st.mode))) {
-        return err_set(e, ERR_INVALID_REQUEST,
-                       "timezone %s is unknown; use a name like Europe/Berlin or UTC",
-                       zone->text.ptr);
+    if (tzdata_is_installed() && !tzdata_has_zone(zone->text.ptr)) {
+        return err_set(e, ERR_INVALID_REQUEST, "timezone %s is unknown; %s", zone->text.ptr,
+                       tzdata_advice());
     }
     return 0;
 }

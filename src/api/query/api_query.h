@@ -28,7 +28,7 @@ enum manage_query_format {
 
 enum { REPORT_MANY_PARTS = 1, REPORT_NO_PAUSES = 2, REPORT_VARIANTS = 4 };
 
-/* A report's statements continue a WITH clause that defines `share`, `links` and `parts`. */
+/* A report's SQL continues a WITH clause that defines `share`, `links`, `zone` and `parts`. */
 struct query_report {
     /* With exclusions, these define `parts` from `all_parts`, the second for single events. */
     struct slice kept_parts, kept_events;
@@ -41,6 +41,7 @@ struct query_report {
     int64_t since_s, until_s;               /* they enclose the times that it reads */
     unsigned cost;                          /* of reading an event, in those of a trend */
     char zone[PROJECT_ZONE_MAX + 1];
+    bool uses_system_zone; /* instead of ClickHouse's built-in rules for that zone */
     bool exact;
     bool is_small;    /* the project has few events in the session table */
     bool parses_json; /* events_v2 has no property columns */

@@ -5,11 +5,13 @@
 #include "api/query/api_query.h"
 #include "base/log.h"
 #include "events/clickhouse/script.h"
+#include "events/engine/library.h"
 #include "events/query/session_sql.h"
 #include "events/schema/derived.h"
 #include "events/schema/property_schema.h"
 #include "events/table/sessions/session_table.h"
 #include "os/os.h"
+#include "os/tzdata.h"
 
 /* A report reads all persons up to this many events for each thread and millisecond of its time
  * limit, and beyond that a sample with a quarter as many. A rare event is always counted. */
@@ -81,6 +83,7 @@ void query_report_put(struct buf *sql, const struct query_report *report,
                        (long long)report->since_s);
     }
     sql_expand(sql, "{{person links}}\n", &scope);
+    buf_printf(sql, "'%s%s' AS zone, ", report->uses_system_zone ? "file:" : "", report->zone);
     buf_put_slice(sql, report->period);
     if (!on_events || report->joins_parts) {
         derived_put_columns(&columns, report->columns, kept);
@@ -164,6 +167,17 @@ static bool was_too_large(const struct manage_query *q)
            (q->clickhouse == CODE_MEMORY_LIMIT || (slow && !had_longer));
 }
 
+/* The embedded engine reads the system's file for the name file:ZONE. An external server has other
+ * files, and newer versions refuse that form. */
+static bool system_has_newer_zone(const struct manage_query *q)
+{
+    if (q->m->query.engine_socket == NULL || strcmp(q->report->zone, "UTC") == 0) {
+        return false;
+    }
+    struct tzdata_version installed = tzdata_read_version();
+    return strcmp(installed.text, LIBRARY_TZDATA_VERSION) > 0 && tzdata_has_zone(q->report->zone);
+}
+
 static void run_report(struct manage_query *q)
 {
     struct query_report *report = q->report;
@@ -179,6 +193,7 @@ static void run_report(struct manage_query *q)
         .checks_views = report->variants[0].len != 0,
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
+    report->uses_system_zone = system_has_newer_zone(q);
     report->is_small = source.stored < SAMPLE_EVENTS_MIN;
     report->parses_json = source.sql.len == 0;
     report->on_shards = spans_shards(q->m->clickhouse);

@@ -6,6 +6,7 @@
 #include "base/timefmt.h"
 #include "events/schema/derived.h"
 #include "os/os.h"
+#include "os/tzdata.h"
 
 SQL_FILE(analysis_sql, "src/api/reports/analysis.sql");
 
@@ -53,13 +54,10 @@ static int read_day(const struct call *call, const char *name, int64_t *day, str
     return 0;
 }
 
-/* ClickHouse would also take the path of a file. */
+/* ClickHouse would also take the path of a file, and keeps a calendar for each spelling of it. */
 int analysis_check_zone(struct slice name, struct err *e)
 {
-    static const char allowed[] =
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_+-/";
-
-    if (name.ptr[0] < 'A' || name.ptr[0] > 'Z' || strspn(name.ptr, allowed) != name.len) {
+    if (!tzdata_is_name(name) || name.ptr[0] < 'A' || name.ptr[0] > 'Z') {
         return err_set(e, ERR_INVALID_REQUEST, "timezone must be a name like Europe/Berlin or UTC");
     }
     return 0;
@@ -142,9 +140,8 @@ static int keep(struct call *call, struct slice *out, struct err *e)
 static void put_period(struct call *call, int64_t days, bool is_month, int64_t unit)
 {
     const struct input *from = call_input(call, "from"), *to = call_input(call, "to");
-    char zone[80], first[48], last[80], limit[24];
+    char first[48], last[80], limit[24];
 
-    (void)snprintf(zone, sizeof zone, "'%s'", zone_of(call).ptr);
     (void)snprintf(limit, sizeof limit, "%lld", (long long)call_input(call, "limit")->number);
     if (to->given) {
         (void)snprintf(last, sizeof last, "toDate('%s')", to->text.ptr);
@@ -162,7 +159,7 @@ static void put_period(struct call *call, int64_t days, bool is_month, int64_t u
         (void)snprintf(first, sizeof first, "last_day - %lld", (long long)days - 1);
     }
     const struct sql_scope scope = {analysis_sql,
-                                    SQL_VALUES({"zone", .sql = zone}, {"first day", .sql = first},
+                                    SQL_VALUES({"first day", .sql = first},
                                                {"last day", .sql = last}, {"limit", .sql = limit},
                                                {"interval number", .sql = intervals[unit].number},
                                                {"interval start", .sql = intervals[unit].start}),

@@ -1,7 +1,7 @@
--- What the reports share. It continues a WITH clause that defines `share` and `links` (derived.sql).
+-- What the reports share. It continues a WITH clause that defines `zone`, `share` and `links` (derived.sql).
 
 -- name: period
-{{zone}} AS zone, {{last day}} AS last_day, {{first day}} AS first_day,
+{{last day}} AS last_day, {{first day}} AS first_day,
 toDateTime(first_day, zone) AS since, toDateTime(last_day + 1, zone) AS until, {{limit}} AS wanted,
 -- A shortened value ends with a hash of the whole, so that it names one value.
 text -> if(lengthUTF8(text) <= 200, text, concat(leftUTF8(text, 200), '…', left(hex(SHA256(text)), 8))) AS label,

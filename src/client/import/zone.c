@@ -2,37 +2,20 @@
  * repeated hour depends on earlier calls, and it follows TZ, which the Parquet reader changes. */
 #include "client/import/zone.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
 
-#include "base/text.h"
 #include "os/file.h"
-#include "os/os.h"
+#include "os/tzdata.h"
 
-#define ZONE_FILES     "/usr/share/zoneinfo/"
-#define NAME_BYTES_MAX 64
-#define US_PER_SECOND  INT64_C(1000000)
-#define FIRST_S        (-INT64_C(2208988800)) /* 1900 */
-#define END_S          INT64_C(10413792000)   /* 2300 */
-#define STEP_S         INT64_C(259200)        /* no offset has lasted less than three days */
+#define US_PER_SECOND INT64_C(1000000)
+#define FIRST_S       (-INT64_C(2208988800)) /* 1900 */
+#define END_S         INT64_C(10413792000)   /* 2300 */
+#define STEP_S        INT64_C(259200)        /* no offset has lasted less than three days */
 
 struct period {
     int64_t local_start_us, offset_us;
 };
-
-/* The C library reads any other file, or a missing one, as UTC. */
-static bool is_zone_file(const char *path)
-{
-    char magic[4] = {0};
-    int fd = os_open(path, O_RDONLY, 0);
-
-    if (fd >= 0) {
-        (void)os_pread_full(fd, magic, sizeof magic, 0);
-        (void)os_close(fd);
-    }
-    return memcmp(magic, "TZif", sizeof magic) == 0;
-}
 
 static int64_t offset_s_at(time_t utc_s)
 {
@@ -77,17 +60,13 @@ static void read_periods(struct import_zone *zone)
 
 int import_zone_load(struct import_zone *zone, const char *name, struct err *e)
 {
-    char path[sizeof ZONE_FILES + NAME_BYTES_MAX];
+    char path[OS_PATH_BYTES];
 
     if (strcmp(name, "UTC") == 0) {
         return 0;
     }
-    (void)snprintf(path, sizeof path, ZONE_FILES "%s", name);
-    if (!text_is_name(slice_cstr(name), NAME_BYTES_MAX, "/_+-") || !is_zone_file(path)) {
-        return err_set(e, ERR_USAGE, "--timezone \"%.64s\" is unknown; %s", name,
-                       is_zone_file(ZONE_FILES "Europe/Berlin")
-                           ? "use a name like Europe/Berlin or UTC"
-                           : "install the package tzdata");
+    if (!tzdata_has_zone(name) || path_join(path, tzdata_directory(), name, NULL) != 0) {
+        return err_set(e, ERR_USAGE, "--timezone \"%.64s\" is unknown; %s", name, tzdata_advice());
     }
     if (setenv("TZ", path, 1) != 0) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");

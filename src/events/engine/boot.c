@@ -78,13 +78,14 @@ static const struct view property_views[] = {
 };
 
 /* What stays of the system tables: nothing in them is about rows or other queries, except for
- * `processes`, which KILL QUERY needs, and `detached_parts`, which is read before a table is
- * dropped. Their row policies fail any statement of a project. */
+ * `processes`, which KILL QUERY needs, `merges`, which shows whether the engine is idle, and
+ * `detached_parts`, which is read before a table is dropped. Their row policies fail any statement
+ * of a project. */
 static const char drop_list[] =
     "SELECT name FROM system.tables WHERE database = 'system' AND name NOT IN ("
     "'one', 'numbers', 'numbers_mt', 'zeros', 'zeros_mt', 'tables', 'columns', 'databases', "
     "'functions', 'table_functions', 'formats', 'data_type_families', 'processes', "
-    "'detached_parts')";
+    "'merges', 'detached_parts')";
 
 int boot_statement(struct engine *engine, const char *sql, struct buf *data, struct err *e)
 {
@@ -335,6 +336,7 @@ static const struct {
     {"SELECT * FROM system.processes LIMIT 1", NULL},
     {"SELECT count() FROM system.processes", NULL},
     {"SELECT count() FROM system.detached_parts", NULL},
+    {"SELECT count() FROM system.merges", NULL},
     {"SELECT query FROM merge('system', '^processes$')", NULL},
     {"SELECT * FROM information_schema.tables LIMIT 1", NULL},
     {"SELECT * FROM INFORMATION_SCHEMA.COLUMNS LIMIT 1", NULL},

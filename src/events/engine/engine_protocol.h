@@ -76,5 +76,6 @@
 #define ENGINE_EXIT_SERVE   5 /* the sockets, or the loop */
 #define ENGINE_EXIT_STUCK   6 /* a project's query does not end: a restart helps */
 #define ENGINE_EXIT_SYNC    7 /* the name of a merged part could not be synced */
+#define ENGINE_EXIT_MEMORY  8 /* its memory stayed near the limit while idle: a restart helps */
 
 #endif

@@ -85,6 +85,9 @@ void exit_reason_read(const char *dir, int exit_code, char *out, size_t size)
     case ENGINE_EXIT_STUCK:
         usual = "a query ran far past its time limit";
         break;
+    case ENGINE_EXIT_MEMORY:
+        usual = "its memory stayed near engine_memory_bytes while it was idle";
+        break;
     case ENGINE_EXIT_LIBRARY:
     case ENGINE_EXIT_START:
     case ENGINE_EXIT_SERVE:

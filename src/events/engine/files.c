@@ -118,6 +118,7 @@ static const char users_xml[] =
     "<filter>NOT throwIf(getSetting('log_comment') != '')</filter></processes><detached_parts>"
     /* Unlike throwIf, a division by zero also fails if the table is empty. */
     "<filter>intDiv(1, getSetting('log_comment') = '')</filter></detached_parts>"
+    "<merges><filter>intDiv(1, getSetting('log_comment') = '')</filter></merges>"
     "</system></databases></default>\n"
     "<viewer>" USER_HEAD "<grants>" VIEW_GRANTS VIEWER_GRANTS "</grants>"
     "<databases><" EVENTS_DATABASE ">" VIEWER_FILTERS "</" EVENTS_DATABASE

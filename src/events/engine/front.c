@@ -101,6 +101,7 @@ static void exchange_free(struct exchange *x)
 {
     run_result_free(&x->result);
     buf_free(&x->decoded);
+    atomic_fetch_sub(&x->front->statements, 1);
 }
 
 static int64_t piece_read(void *ctx, char *p, size_t cap)
@@ -326,7 +327,10 @@ static void start(struct exchange *x)
 {
     if (!http_work(x->req, work, done, x)) {
         answer_busy(x->req);
-    } else if (x->query.project.len != 0) {
+        return;
+    }
+    atomic_fetch_add(&x->front->statements, 1);
+    if (x->query.project.len != 0) {
         x->started_ms = os_clock_mono_ns() / 1000000;
         LIST_INSERT_HEAD(&x->front->running, x, running);
         x->front->projects_running++;

@@ -2,6 +2,7 @@
 #ifndef ENGINE_FRONT_H
 #define ENGINE_FRONT_H
 
+#include <stdatomic.h>
 #include <sys/queue.h>
 
 #include "events/engine/boot.h"
@@ -25,7 +26,8 @@ struct front {
     struct slice secret;       /* the owner's password on TCP; empty: there is no TCP */
     unsigned projects_running; /* queries of projects that were given to the workers */
     unsigned projects_waiting;
-    uint64_t serial; /* of the latest query */
+    atomic_uint statements; /* that run, or whose result is being sent; any thread may read it */
+    uint64_t serial;        /* of the latest query */
     STAILQ_HEAD(, exchange) waiting;
     LIST_HEAD(, exchange) running; /* those of projects */
 };

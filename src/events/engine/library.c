@@ -17,6 +17,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "os/tzdata.h"
 
 struct library_analysis {
     uint32_t struct_size;
@@ -87,7 +88,7 @@ static int find_call(void *handle, const char *name, void *into, struct err *e)
 int library_load(const char *path, struct err *e)
 {
     /* libchdb ignores <timezone> in its configuration, and reads TZ or else /etc/localtime. */
-    if (setenv("TZ", "UTC", 1) != 0) {
+    if (setenv("TZ", "UTC", 1) != 0 || setenv("TZDIR", tzdata_directory(), 1) != 0) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the environment");
     }
     void *handle = dlopen(path, RTLD_NOW | RTLD_LOCAL);

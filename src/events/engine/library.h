@@ -14,6 +14,8 @@
 
 /* The version the isolation was proven with. */
 #define LIBRARY_VERSION "26.7.3"
+/* The version of its built-in time zone rules. */
+#define LIBRARY_TZDATA_VERSION "2025a"
 
 /* Where the library is installed, relative to the program's folder. */
 #define LIBRARY_BESIDE "engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"

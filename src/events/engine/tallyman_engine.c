@@ -23,6 +23,7 @@
 #include "events/engine/exit_reason.h"
 #include "events/engine/files.h"
 #include "events/engine/front.h"
+#include "events/engine/idle_restart.h"
 #include "http/http.h"
 #include "net/net.h"
 #include "os/file.h"
@@ -167,6 +168,11 @@ static void *watch_cold_tier(void *server)
     return end_later(NULL);
 }
 
+static void *restart_when_idle(void *start)
+{
+    _exit(idle_restart_wait(start));
+}
+
 static int start_detached(void *(*run)(void *), void *ctx, struct err *e)
 {
     pthread_t thread;
@@ -254,6 +260,7 @@ static int listen_all(struct http_server *s, const struct options *o, struct err
 static int serve(const struct options *o, struct front *front, struct err *e)
 {
     static struct parent parent;
+    static struct idle_restart restart;
     struct http_route routes[FRONT_ROUTES];
     struct http_config config = {.limits = http_limits_default,
                                  .routes = routes,
@@ -278,6 +285,10 @@ static int serve(const struct options *o, struct front *front, struct err *e)
     }
     if (r == 0 && cold.state != COLD_OFF && cold.state != COLD_WAITING) {
         r = start_detached(watch_cold_tier, parent.server, e);
+    }
+    if (r == 0) {
+        idle_restart_init(&restart, front);
+        r = start_detached(restart_when_idle, &restart, e);
     }
     if (r == 0) {
         r = listen_all(parent.server, o, e);
@@ -354,7 +365,7 @@ static int run(struct options *o, struct err *e)
 {
     static struct engine engine;
     static char secret[SECRET_MAX];
-    struct front front = {.engine = &engine};
+    static struct front front = {.engine = &engine};
     int r = o->secret_file != NULL ? secret_read(o->secret_file, secret, &front.secret, e) : 0;
 
     r = r != 0 ? r : budget_fit(&o->budget, machine_measure(""), e);

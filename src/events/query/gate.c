@@ -297,7 +297,7 @@ static bool node_passes(const struct node *n, bool in_table, char reason[GATE_RE
         return refuse(reason, "this is the name of a function that is not allowed: ", n->name);
     }
     /* libchdb needs no grant for these. */
-    if (slice_eq(n->name, SLICE("system.processes")) ||
+    if (slice_eq(n->name, SLICE("system.processes")) || slice_eq(n->name, SLICE("system.merges")) ||
         slice_eq(n->name, SLICE("system.detached_parts"))) {
         return refuse(reason, "this table is not available: ", n->name);
     }

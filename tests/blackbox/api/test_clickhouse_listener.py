@@ -172,7 +172,7 @@ def test_session_timezone(shop):
     response = shop.send(sql, session_timezone="Asia/Tokyo")
     assert (response.data, response.headers["X-ClickHouse-Timezone"]) == (b"Asia/Tokyo\t3\n", "Asia/Tokyo")
     assert shop.text(sql) == shop.text(sql, session_timezone="UTC") == shop.text(sql, session_timezone="") == "UTC\t0\n"
-    for zone in ("Mars/Olympus", "a\r\nb: c", "UTC', readonly = '0", "/etc/localtime"):
+    for zone in ("Mars/Olympus", "a\r\nb: c", "UTC', readonly = '0", "/etc/localtime", "Asia//Tokyo"):
         assert shop.refusal(sql, session_timezone=zone) == (400, 36)
     error = shop.send("SELECT now() SETTINGS session_timezone = 'Asia/Tokyo'").data
     assert error.count(b"DB::Exception") == 1 and b"SETTINGS" in error and b"reader" not in error, error

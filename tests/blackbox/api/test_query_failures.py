@@ -32,7 +32,7 @@ def test_a_running_query_stops_when_its_client_leaves(shop):
             clients[name].request("POST", f"/api/v1/projects/{shop.name}/query", json.dumps({"sql": sql}),
                                   {"Content-Type": "application/json"})
             wait_for(lambda: running(name))
-        for source in ("system.processes", "merge('system', 'processes')"):
+        for source in ("system.processes", "merge('system', 'processes')", "system.merges"):
             refused = shop.request("POST", "query", {"sql": f"SELECT query FROM {source}"})
             assert refused.json["code"] == 497
         for name, client in clients.items():
