@@ -29,7 +29,8 @@ REQUESTS: dict[str, tuple[str, dict[str, Any]]] = {
     "trend": ("trend", {"event": "$pageview", "breakdown": "$browser"}),
     "funnel": ("funnel", {"steps": reports.STEPS}), "retention": ("retention", {"interval": "week"}),
     "trend of all events": ("trend", {}),
-    "trend by URL": ("trend", {"event": "$pageview", "breakdown": "$current_url"})}
+    "trend by URL": ("trend", {"event": "$pageview", "breakdown": "$current_url"}),
+    "traffic, in a time zone": ("traffic", {"timezone": "America/Vancouver"})}
 # The number whose persons are listed.
 LISTS: dict[str, dict[str, Any]] = {
     "trend": {"value": "Chrome"}, "trend of all events": {}, "funnel": {"step": 2, "dropped": True},
@@ -100,6 +101,9 @@ def compare(ours: Server, theirs: Server) -> None:
         for limit in (100, 10_000):
             show(f"{limit} of {name}", [cost(ours, name, list_persons=True, persons_limit=limit, **choice)
                                         + cost(ours, name) for _ in range(1 + ROUNDS)])
+    for name, choice in LISTS.items():
+        show(f"list of {name}", [cost(ours, name, list_persons=True, **choice)
+                                 + cost(theirs, name, list_persons=True, **choice) for _ in range(1 + ROUNDS)])
     for name in REQUESTS:
         show(name, [cost(ours, name) + cost(theirs, name) for _ in range(1 + ROUNDS)])
 

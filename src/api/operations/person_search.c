@@ -133,7 +133,7 @@ static int send_page(struct call *call, struct err *e)
     FIELD(TEXT, "email", "From the profile, or empty"),                                     \
     FIELD(TEXT, "name", "From the profile, or empty"),                                      \
     FIELD(BOOL, "is_identified", "Whether an identify or alias call has named the person"), \
-    FIELD(TEXTS, "distinct_ids", "Up to ten; find-person has all"),                         \
+    FIELD(TEXTS, "distinct_ids", "Up to ten, user IDs first; find-person has all"),         \
     FIELD(OBJECT, "properties", "The profile")
 // clang-format on
 

@@ -10,11 +10,13 @@ matches AS (
   FROM (
     SELECT person_id, if(toString(person_id) = lower(needle), 2, score_of(distinct_id)) AS score FROM ids
     UNION ALL
-    SELECT person_id,
-      greatest(score_of(JSONExtractString(properties, 'email')), score_of(JSONExtractString(properties, 'name')))
-    FROM persons)
+    SELECT person_id, greatest(score_of(details.1), score_of(details.2), score_of(details.3), score_of(details.4))
+    FROM (SELECT person_id, {{details}} AS details FROM persons))
   WHERE score > 0
   GROUP BY person_id)
+
+-- name: details
+JSONExtract(properties, 'Tuple(email String, `$email` String, name String, `$name` String)')
 
 -- name: stored IDs
 SELECT person_id, distinct_id FROM person_distinct_ids
@@ -24,10 +26,10 @@ SELECT person_id, distinct_id FROM person_distinct_ids
 {{stored IDs}} UNION ALL (SELECT person_id, distinct_id FROM person_events WHERE distinct_id = needle LIMIT 1)
 
 -- name: first IDs
-arraySlice(arraySort(groupUniqArray(distinct_id)), 1, 10) AS distinct_ids
+arraySlice(arraySort(id -> (match(id, {{device pattern}}), id), groupUniqArray(distinct_id)), 1, 10) AS distinct_ids
 
 -- name: person columns
-person_id, JSONExtractString(properties, 'email') AS email, JSONExtractString(properties, 'name') AS name,
+person_id, if(({{details}} AS shown).1 != '', shown.1, shown.2) AS email, if(shown.3 != '', shown.3, shown.4) AS name,
   is_identified, distinct_ids, if(properties = '', '{}', properties) AS profile_json
 
 -- name: search

@@ -10,6 +10,10 @@ text -> if(lengthUTF8(text) <= 200, text, concat(leftUTF8(text, 200), '…', lef
 (n, d) -> {{interval start}} AS start_of,
 (counts, n) -> arrayMap(k -> counts[k], range(toUInt32(n))) AS filled,
 
+-- The IDs that SDKs give to devices: UUIDs, the longer form of older SDKs, and cookieless IDs. persons.js has the same pattern.
+-- name: device pattern
+'^(?:[0-9a-fA-F]{8,}(?:-[0-9a-fA-F]+){4}$|cookieless_)'
+
 -- The set has the persons for whom the test differs from that of an empty profile.
 -- name: profile test
 (actor IN (SELECT cityHash64(person_id) FROM persons WHERE is_kept_profile(properties) != is_kept_profile('{}')))

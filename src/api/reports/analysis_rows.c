@@ -121,6 +121,21 @@ static void put_filter_advice(struct buf *hint, const struct call *call, int64_t
     }
 }
 
+static void put_exclusion_advice(struct buf *hint, const struct analysis *a)
+{
+    const char *opening = "; the project's exclusions leave out some ";
+
+    for (size_t i = 0; i < EXCLUSION_COUNT; i++) {
+        if (a->excludes[i]) {
+            buf_printf(hint, "%s%s", opening, exclusion_names[i]);
+            opening = " and ";
+        }
+    }
+    if (a->excludes[EXCLUDED_PATHS]) {
+        buf_put_cstr(hint, ", including a server's events whose URL has an excluded path");
+    }
+}
+
 /* A misspelled name is not an error, and looks the same as no activity. */
 static void put_hint(struct call *call, uint64_t not_numbers, bool rest_has_mean)
 {
@@ -154,6 +169,7 @@ static void put_hint(struct call *call, uint64_t not_numbers, bool rest_has_mean
         if (!caller_is_viewer(call->caller)) {
             bool named = funnel || reached != 0 || call_input(call, "event")->given;
 
+            put_exclusion_advice(&hint, call->state);
             buf_put_cstr(
                 &hint, named ? "; names must be exactly as the project's catalog lists them" : "");
             put_filter_advice(&hint, call, reached);

@@ -27,6 +27,11 @@ import { OF_PERSON, timeline } from './timeline.js';
 
 const IDS_SHOWN = 100;
 const IDLE_MS = 60000;
+/** As {{device pattern}} in analysis.sql. */
+const DEVICE_ID = /^([0-9a-fA-F]{8,}(-[0-9a-fA-F]+){4}$|cookieless_)/;
+
+/** @param {string[]} ids */
+const preferredId = (ids) => ids.filter((id) => !DEVICE_ID.test(id)).sort()[0] ?? ids[0];
 
 /** @param {unknown} value */
 const textOf = (value) => (typeof value === 'string' ? value : '');
@@ -36,7 +41,7 @@ const displayName = ({
   properties: { name, email, $name, $email } = {},
   distinct_ids: ids,
   person_id: id,
-}) => textOf(name) || textOf($name) || textOf(email) || textOf($email) || ids[0] || id;
+}) => textOf(name) || textOf($name) || textOf(email) || textOf($email) || preferredId(ids) || id;
 
 /** @param {Json} person */
 const kindBadge = ({ is_identified: identified }) =>
@@ -58,7 +63,7 @@ function search(signal, project) {
     },
     columns: [
       ['Person', (row) => link(displayName(row), personRoute(project, row.distinct_ids[0]))],
-      ['Email', (row) => row.email || textOf(row.properties.$email)],
+      ['Email', (row) => row.email],
       ['IDs', (row) => preview(row.distinct_ids.join(', ')), 'wide'],
       ['Kind', kindBadge],
       ['Last seen', (row) => time(row.last_seen), 'number'],

@@ -1,6 +1,7 @@
 """The persons behind a number of a trend, a funnel or a retention table."""
 import csv
 import json
+import uuid
 
 import pytest
 import sample_visits
@@ -32,7 +33,7 @@ def site(request):
     with serving(request.param, "--query-table", "on", "--slow-query-ms", "0",
                  env=EAGER) as server:
         site = Client(server)
-        site.others = [Client(server) for _ in range(3)]
+        site.others = [Client(server) for _ in range(5)]
         server.allow_queries()
         send(site.others.pop(), [event("$identify", user, {"$set": {"email": "foreign"}}) for user in PERSON_OF])
         send(site, SAMPLE.posthog)
@@ -118,6 +119,40 @@ def test_an_erased_user_is_in_no_list(site):
     site.server.cli("person", "erase", shop.name, "ann", "--yes", check=0)
     shop.settle()
     assert names("trend") == names("retention") == names("funnel", steps=["open", "x"], dropped=True) == ['B"ob']
+
+
+def test_users_are_named_and_listed_before_devices(site):
+    shop = site.others.pop()
+    laptop, phone, imported, stranger, member = (str(uuid.UUID(int=n << 100, version=4)) for n in range(10, 15))
+    phone, old_sdk, cookieless = phone.upper(), "18c2f0a1b2c3d4-0a1b2c-26031f51-1fa400-18c2f0a1b2d5e6", "cookieless_0a"
+    owners = {laptop: "user-2", phone: "user-1", old_sdk: member}
+    send(shop, [*(event("open", sender) for sender in (*owners, stranger, cookieless, "backend-user")),
+                event("open", imported, {"$set": {"$os": "Linux"}}),
+                *(event("$identify", user, {"$anon_distinct_id": device}) for device, user in owners.items()),
+                event("$identify", "user-1", {"$set": {"$email": "ann@example.com", "$name": "Ann Lee"}})])
+    shop.settle()
+    expected = ["user-1", "user-2", "backend-user", imported, old_sdk, stranger, cookieless]
+    for kind, request in (("trend", {"event": "open"}), ("retention", {"event": "open"}),
+                          ("funnel", {"steps": ["open", "paid"], "dropped": True})):
+        for limit in 2, 100:
+            result = ask(shop, kind, **request, list_persons=True, persons_limit=limit)
+            assert [person["distinct_id"] for person in result["persons"]] == expected[:limit]
+            assert (result["persons_total"], result["persons"][0]["name"]) == (7, "Ann Lee")
+        again = shop.call("query-events", "query", 200, {"sql": result["sql"]})["data"]
+        assert [row["id"] for row in again] == expected
+    for [found] in (shop.call("search-persons", "persons/search?text=ANN@", 200)["persons"],
+                    shop.call("list-persons", "persons/list", 200, {"text": "n lee"})["persons"]):
+        assert found["distinct_ids"] == ["user-1", phone]
+        assert (found["name"], found["email"]) == ("Ann Lee", "ann@example.com")
+
+
+def test_the_hint_of_an_empty_report_names_the_exclusions(site):
+    shop = site.others.pop()
+    send(shop, [event("paid", "ann", {"$current_url": "https://example.com/webhook", "$lib": "posthog-node"})])
+    shop.settle()
+    assert ask(shop, "trend", event="paid")["hint"] is None and "exclu" not in ask(shop, "trend", event="piad")["hint"]
+    site.server.cli("project", "set", shop.name, "--exclude", '{"paths":{"not_contains":"/shop"}}', check=0)
+    assert "exclusions leave out some paths, including a server's events" in ask(shop, "trend", event="paid")["hint"]
 
 
 def test_a_long_list_is_cut_and_says_so(site):
