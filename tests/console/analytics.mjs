@@ -454,11 +454,19 @@ export function analyticsTests() {
       await save(tab, `${tab}?range=all&from=${new Date().toISOString().slice(0, 10)}&timezone=UTC`);
       assert.equal((await stored(tab)).request.interval, interval);
     }
+  });
+
+  test('the axis of a chart fits a small refund', async () => {
     assert.deepEqual(await page.evaluate(async () => {
       const { lineChart } = await import(new URL('chart.js', document.querySelector('script').src));
-      const chart = lineChart({ times: [0, 1], series: [{ name: 'Sum', values: [-5, 7] }] });
-      return [...chart.querySelectorAll('.y-axis span')].map((label) => label.textContent);
-    }), ['8', '0', '-8']);
+      const chart = lineChart({ times: [0, 1], series: [{ name: 'Sum', values: [-5, 700] }] });
+      document.querySelector('main').append(chart);
+      const plot = chart.querySelector('svg').getBoundingClientRect();
+      const labels = [...chart.querySelectorAll('.y-axis span')].map((label) =>
+        [label.textContent, Math.abs(Math.round(9 * (label.getBoundingClientRect().top + 9 - plot.top) / plot.height))]);
+      chart.remove();
+      return labels;
+    }), [['800', 0], ['0', 8], ['-100', 9]], 'a small refund takes a ninth of the height');
   });
 
   test('page groups are edited as lines', async () => {

@@ -35,7 +35,8 @@ export function peopleTests() {
       event('$autocapture', 'laptop', '24T10:01', { ...web, $event_type: 'click', $el_text: 'Start trial' }),
       event('$autocapture', 'laptop', '24T10:02', { ...web, $event_type: 'submit', $elements_chain: 'form:nth-child="1"' }),
       event('$identify', 'zoe', '24T10:03', { ...web, $anon_distinct_id: 'laptop',
-        $set: { name: ZOE[0], email: ZOE[1], plan: 'pro', $os: 'Linux', gclid: 'g', utm_source: 'letter' } }),
+        $set: { name: ZOE[0], email: ZOE[1], plan: 'pro', $os: 'Linux', gclid: 'g', utm_source: 'letter',
+          mp_lib: 'web', initial_utm_source: 'letter', initial_gclid: 'EMPTY', initial_seats: 1 } }),
       event('invited', 'zoe', '24T10:04', { ...web, seats: 3, role: MARKUP }),
       view('zoe', '25T09:00', '/caf%C3%A9'),
       event('paid', 'zoe', '26T09:00', { amount: 5000, partner: PARTNER, note: LONG }),
@@ -83,6 +84,9 @@ export function peopleTests() {
     await open(`projects/team/trends?event=invited&${WEEK}`);
     await choose('Break down by', 'Campaign of the session');
     await shows(rows.locator('td'), ['spring', '1', '1']);
+    await open(`projects/team/trends?event=$autocapture&${WEEK}`);
+    await choose('Break down by', 'Clicked text');
+    await see('Start trial', rows);
     await open(`projects/team/traffic?${WEEK}`);
     await see('8 of 112 rows; the CSV has the 100 largest');
     const [response] = await Promise.all([page.waitForResponse(/funnel$/), open(`projects/team/funnels?step=paid&step=piad&${WEEK}`)]);
@@ -130,12 +134,16 @@ export function peopleTests() {
   });
 
   test('people: a timeline tells what happened in each session', async () => {
-    await follow(ZOE[0]);
+    const [tab] = await Promise.all([page.context().waitForEvent('page'), follow(ZOE[0])]);
+    await see('Timeline', tab);
+    await listed(...ZOE);
+    await page.goto(tab.url());
+    await tab.close();
     await shows(page.locator('.session :is(h3, button)'), ['Outside a session', 'paid', 'Direct session', 'Viewed /café',
       'Session from letter', 'invited', 'Identified as zoe', 'Submitted a form', 'Clicked "Start trial"', 'Viewed /pricing']);
     await see('5 events in 4m 0s · campaign spring · Firefox on Linux');
     await shows(page.locator('.session li', { hasText: 'invited' }).locator('div.muted'), [`seats: 3, role: "${MARKUP}"`]);
-    await shows(page.locator('.person dt:visible'), ['email', 'name', 'plan', 'Person', 'Distinct IDs']);
+    await shows(page.locator('.person dt:visible'), ['email', 'initial_seats', 'name', 'plan', 'Person', 'Distinct IDs']);
     await audit('timeline');
     const events = await lines('persons page 1');
     assert.deepEqual([events.length, events[0].includes(LONG)], [7, true]);
@@ -173,6 +181,7 @@ export function peopleTests() {
     await rowCount(1);
     await page.reload();
     await rowCount(1);
+    await see('This page');
     await audit('filtered-persons');
     assert.equal((await lines('persons page 1'))[0].match(/plan/g).length, 1);
     await click('Remove filter: Profile: plan is not free');

@@ -33,6 +33,21 @@ function roundUp(value) {
 }
 
 /**
+ * The three labels of the vertical axis, from the top. With both signs, the middle one is zero.
+ * @param {number[]} values @param {number} least @param {number} whenEmpty
+ */
+function scaleOf(values, least, whenEmpty) {
+  const [below, above] = [-Math.min(0, ...values), Math.max(0, ...values)];
+  if (below && above) {
+    const labelHeight = roundUp(Math.max(below, above)) / 8;
+    return [roundUp(Math.max(above, labelHeight)), 0, -roundUp(Math.max(below, labelHeight))];
+  }
+  if (below) return [0, -roundUp(below) / 2, -roundUp(below)];
+  const high = Math.max(least, roundUp(above)) || whenEmpty;
+  return [high, high / 2, 0];
+}
+
+/**
  * @param {object} chart
  * @param {number[]} chart.xs Ascending, from 0 to 100.
  * @param {string[]} chart.labels One for each x.
@@ -44,10 +59,7 @@ function roundUp(value) {
  */
 function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) {
   const all = series.flatMap(({ values }) => values).filter(Number.isFinite);
-  const [below, above] = [roundUp(-Math.min(0, ...all)), roundUp(Math.max(0, ...all))];
-  // With both signs the scale is symmetric, so that its middle label is zero.
-  const low = below && -Math.max(below, above);
-  const high = below ? above && -low : Math.max(least, above) || (format ? 1 : 2);
+  const [high, middle, low] = scaleOf(all, least, format ? 1 : 2);
   const y = (/** @type {number} */ value) => (100 * (high - value)) / (high - low);
   const style = (/** @type {number} */ index) =>
     series[index].labels ? 'earlier' : `series-${index}`;
@@ -110,17 +122,19 @@ function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) 
         `${name}: peak ${(format ?? compact)(Math.max(low, ...values.filter(Number.isFinite)))}`,
     )
     .join('; ');
+  const yAxis = div(
+    'y-axis',
+    [high, middle, low].map((value) => h('span', {}, (format ?? compact)(value))),
+  );
+  yAxis.style.gridTemplateRows = `minmax(0, ${y(middle)}fr) minmax(0, ${100 - y(middle)}fr) auto`;
 
   return div(
     'chart',
-    div(
-      'y-axis',
-      [high, (high + low) / 2, low].map((value) => h('span', {}, (format ?? compact)(value))),
-    ),
+    yAxis,
     svg(
       'svg',
       { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': summary },
-      svg('path', { class: 'rules', d: 'M0 0H100M0 50H100M0 100H100' }),
+      svg('path', { class: 'rules', d: `M0 0H100M0 ${y(middle)}H100M0 100H100` }),
       lines.reverse(),
       columns,
     ),

@@ -66,7 +66,10 @@ function patchElement(current, wanted) {
     if (!wanted.hasAttribute(name)) current.removeAttribute(name);
   }
   for (const { name, value } of wanted.attributes) {
-    if (current.getAttribute(name) !== value) current.setAttribute(name, value);
+    if (current.getAttribute(name) === value) continue;
+    // The content security policy allows styles only through the property.
+    if (name === 'style') Reflect.set(current, name, value);
+    else current.setAttribute(name, value);
   }
   Reflect.set(current, 'onclick', Reflect.get(wanted, 'onclick'));
   patchChildren(current, wanted);

@@ -4,9 +4,12 @@ import { decodedPath, isFromSdk } from './format.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
-/** Besides names with $, posthog-js adds its token and the landing page's campaign and click IDs. */
+/**
+ * Besides names with $, posthog-js adds its token and the landing page's campaign and click IDs.
+ * Imports bring Mixpanel's mp_ values, and the first visit's campaign under initial_.
+ */
 export const SDK_PROPERTY =
-  /^([$]|utm_|(token|distinct_id|ph_keyword|[a-z]*cl(k?id|src)|[gw]braid|gad_source|(mc_|rdt_|sc)cid|li_fat_id|igshid|epik|_kx)$)/;
+  /^([$]|mp_|(initial_|stored_)?utm_|(token|distinct_id|initial_referr(er|ing_domain))$|(initial_)?(ph_keyword|[a-z]*cl(k?id|src)|ko_click_id|[gw]braid|gad_source|(mc_|rdt_|rtd_|sc)cid|li_fat_id|igshid|epik|_kx)$)/;
 
 export const EVENT_NAME = "if(event = '', type, event)";
 

@@ -41,6 +41,9 @@ const SHARED_LABELS = new Map(
   }),
 );
 
+/** Labels of the properties that need query:read. */
+const OTHER_LABELS = new Map([['$el_text', 'Clicked text']]);
+
 /** These can be a breakdown, but not a filter. */
 export const SESSION_LABELS = new Map([
   ['$session_channel', 'Channel of the session'],
@@ -86,7 +89,8 @@ async function loadCatalog(signal, project) {
       .sort()
       .sort(ownFirst);
   const labels = new Map([['$page', 'Page']]);
-  for (const name of ofTypes(['string', 'number', 'boolean', 'mixed'])) labels.set(name, name);
+  for (const name of ofTypes(['string', 'number', 'boolean', 'mixed']))
+    labels.set(name, OTHER_LABELS.get(name) ?? name);
   return {
     signal,
     project,
@@ -109,7 +113,7 @@ export const emptyCatalog = (signal, project) => ({
   signal,
   project,
   names: [],
-  labels: SHARED_LABELS,
+  labels: new Map([...SHARED_LABELS, ...OTHER_LABELS]),
   numbers: () => [],
   suggest: async () => [],
 });

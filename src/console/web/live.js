@@ -125,6 +125,7 @@ export function pagedList(signal, { load, render, whenEmpty, forDownload, refres
         ((await forDownload?.(result.rows)) ?? result.rows).map(withJsonCells);
       const csv = div(
         'row end',
+        div('muted', 'This page'),
         csvButton(`${routePath().split('/').pop()} page ${page + 1}`, flat),
       );
       return result.rows.length

@@ -37,9 +37,12 @@ export function personList({ signal, project }, kind, request) {
   };
   /** @param {number} limit */
   const load = (limit) => report(project, kind, { ...listing, persons_limit: limit }, signal);
+  /** Opens a new tab, because leaving the report would close the list. @param {Json} row */
+  const personLink = ({ name, distinct_id: id }) =>
+    Object.assign(link(name || id, personRoute(project, id)), { target: '_blank' });
   /** @type {import('./components.js').Column[]} */
   const columns = [
-    ['Person', (row) => link(row.name || row.distinct_id, personRoute(project, row.distinct_id))],
+    ['Person', personLink],
     ['Email', (row) => row.email],
   ];
   async function show() {
