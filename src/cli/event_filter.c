@@ -26,5 +26,8 @@ void event_filter_put(const struct event_filter *f, const char *after, struct bu
     put_values(f, "kind", &f->kind, query);
     put_value(f, "record_key", f->record_key, query);
     put_value(f, "since", f->since, query);
+    put_value(f, "before", f->before, query);
+    put_value(f, "until", f->until, query);
+    put_value(f, "contains", f->contains, query);
     put_value(f, "after", after[0] != '\0' ? after : NULL, query);
 }

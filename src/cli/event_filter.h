@@ -8,7 +8,8 @@
 struct event_filter {
     struct arg_texts source, stream, kind;
     const char *record_key, *since;
-    bool ignore_empty; /* an empty value sets no condition */
+    const char *before, *until, *contains; /* only for replay */
+    bool ignore_empty;                     /* an empty value sets no condition */
 };
 
 // clang-format off

@@ -212,6 +212,8 @@ static int run(struct erase *x, const struct args *args)
     code = code != EXIT_DONE ? code : wait_until_erased(x);
     if (code == EXIT_DONE) {
         output_printf("erased the payloads of %zu events\n", count);
+        output_error(VERB, "note: payloads of up to 4 bytes, such as 5000, remain; their hashes "
+                           "would reveal them");
     }
     return code;
 }
@@ -235,7 +237,8 @@ int verb_erase(int argc, char **argv)
         .name = VERB,
         .operands = "[EVENT_ID...]",
         .about = "Permanently erases the payloads of history events, and waits until they are "
-                 "gone.\nTheir other fields, their hashes and copies in backups remain.\n",
+                 "gone.\nTheir other fields, their hashes and copies in backups remain.\n"
+                 "So do payloads of up to 4 bytes.\n",
         ARG_OPTIONS(options),
         .operands_max = ARGS_OPERANDS_MAX};
     struct args args;

@@ -285,6 +285,8 @@ static bool check_options(struct replay *p)
     const char *wrong = NULL;
     if (p->after != NULL && !uuid7_parse(slice_cstr(p->after), &unused)) {
         wrong = "--after: must be the id of an event";
+    } else if (p->filter.before != NULL && !uuid7_parse(slice_cstr(p->filter.before), &unused)) {
+        wrong = "--before: must be the id of an event";
     } else if (p->has_limit && p->all) {
         wrong = "--limit and --all cannot be combined";
     } else if (p->has_last && (p->has_limit || p->all || p->after != NULL)) {
@@ -322,7 +324,12 @@ int verb_replay(int argc, char **argv)
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
         EVENT_FILTER_OPTIONS(p.filter),
+        OPTION_TEXT("until", &p.filter.until, "TIME",
+                    "only events stored before this date or time"),
+        OPTION_TEXT("contains", &p.filter.contains, "TEXT",
+                    "only events whose payload, as compact JSON, contains this text"),
         OPTION_TEXT("after", &p.after, "ID", "only events after this event ID"),
+        OPTION_TEXT("before", &p.filter.before, "ID", "only events before this event ID"),
         OPTION_U64("limit", &p.limit, "N", 1, UINT64_MAX, "stop after N events",
                    .given = &p.has_limit),
         OPTION_U64("last", &p.last, "N", 1, UINT64_MAX, "the last N events, oldest first",

@@ -11,7 +11,7 @@
 #include "cli/verify_head.h"
 #include "config/config.h"
 #include "files/verify/verify.h"
-#include "history/journal/verify/verify.h"
+#include "history/journal/verify/verify_mark.h"
 #include "store/verify/verify.h"
 #include "term/args.h"
 #include "term/output.h"
@@ -301,9 +301,9 @@ static int look(const char *data, struct reports *all, struct err *e)
 {
     struct progress progress;
     progress_start(&progress, "verify", PROGRESS_BYTES, 0);
-    int r = verify_journal_batches(data, on_progress, &progress,
-                                   all->head != NULL ? verify_head_batch : NULL, all->head,
-                                   &all->journal, e);
+    int r = verify_journal_and_mark(data, on_progress, &progress,
+                                    all->head != NULL ? verify_head_batch : NULL, all->head,
+                                    &all->journal, e);
     progress_end();
     if (r != 0) {
         return r;

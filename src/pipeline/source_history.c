@@ -44,6 +44,21 @@ static bool add_line(struct page *page, const struct line *line)
     return true;
 }
 
+/* The journal has nothing more. A range that continues past damage must not count as sent. */
+static int end_page(struct page *page, struct err *e)
+{
+    struct journal *journal = page->all->journal;
+
+    if (position_compare(&page->end, &page->through) >= 0) {
+        return 0;
+    }
+    if (page->scanned == 0) {
+        return journal_check_end(journal, e);
+    }
+    page->more = journal_check_end(journal, NULL) != 0;
+    return 0;
+}
+
 static int read_page(struct page *page, struct err *e)
 {
     struct journal_frontier frontier;
@@ -55,7 +70,7 @@ static int read_page(struct page *page, struct err *e)
     page->revision = journal_erasure_count(page->all->journal);
     journal_get_frontier(page->all->journal, &frontier);
     if (uuid_cmp(&after, &frontier.last_id) >= 0) {
-        return 0;
+        return end_page(page, e);
     }
     int r = journal_reader_open(page->all->journal, has_after ? &after : NULL, NULL,
                                 &(struct journal_filter){0}, NULL, &reader, e);
@@ -66,6 +81,9 @@ static int read_page(struct page *page, struct err *e)
         r = journal_reader_next(reader, &line, 0, e);
     } while (r == 1 && add_line(page, &line));
     journal_reader_close(reader);
+    if (r == 0) {
+        return end_page(page, e);
+    }
     return r < 0 ? r : 0;
 }
 

@@ -102,6 +102,9 @@ static int next_line(struct follower *f, struct line *l, struct err *e)
     if (r == 0) {
         r = journal_reader_next(f->reader, l, LOOK_BYTES, e);
     }
+    if (r == 0) {
+        r = journal_check_end(f->h->journal, e);
+    }
     if (r == 1 && uuid_cmp(&l->id, &f->cursor) <= 0) {
         r = err_set(e, ERR_CORRUPT, "events are out of order");
     }

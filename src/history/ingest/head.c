@@ -41,6 +41,10 @@ int history_signable(struct history *h, struct journal_frontier *f, char epoch[E
 {
     epoch[0] = '\0';
     journal_get_frontier(h->journal, f);
+    int r = journal_check_end(h->journal, e);
+    if (r != 0) {
+        return r;
+    }
     if (!f->complete) {
         return no_count(h->journal, e);
     }
@@ -110,7 +114,9 @@ void history_head_request(void *ctx, struct http_request *req)
     bool with_epoch = slice_eq(http_query(req), SLICE("epoch=true"));
 
     if (http_query(req).len > 0 && !with_epoch) {
-        http_answer_error(req, ERR_INVALID_REQUEST, "unknown query parameter", (struct slice){0});
+        struct err e = {0};
+        (void)history_unknown_parameter(http_query(req), &e);
+        history_answer_err(req, &e);
         return;
     }
     if (h->options.head_key == NULL) {

@@ -127,6 +127,8 @@ void replicate_turn(struct history *h);
  * freed in any case. */
 int history_params_read(const struct history *h, struct http_request *req, struct history_params *p,
                         struct err *e) MUST_CHECK;
+/* Returns ERR_INVALID_REQUEST, with a message that names the parameter. */
+int history_unknown_parameter(struct slice name, struct err *e);
 /* The Accept header names that type. */
 bool history_accepts(const struct http_request *req, struct slice type);
 /* retire.c */

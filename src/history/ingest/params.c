@@ -7,16 +7,28 @@
 #include "history/ingest/internal.h"
 #include "json/write.h"
 
-#define VALUES_MAX 32 /* of one filter; the event loop compares them for each follower */
+#define VALUES_MAX         32 /* of one filter; the event loop compares them for each follower */
+#define CONTAINS_BYTES_MAX 256
+#define NAME_SHOWN_BYTES   64
 
 static int bad(struct err *e, const char *text)
 {
     return err_set(e, ERR_INVALID_REPLAY_REQUEST, "%s", text);
 }
 
+int history_unknown_parameter(struct slice name, struct err *e)
+{
+    name = text_shorten(name, NAME_SHOWN_BYTES);
+    return err_set(e, ERR_INVALID_REQUEST, "unknown query parameter \"%.*s\"", (int)name.len,
+                   name.ptr);
+}
+
 /* X(name, bit) */
-#define REPLAY_PARAMS(X) \
-    X(source) X(stream) X(record_key) X(kind) X(after) X(limit) X(follow) X(last) X(since)
+#define REPLAY_PARAMS(X)                                                                  \
+    X(source)                                                                             \
+    X(stream)                                                                             \
+    X(record_key) X(kind) X(after) X(limit) X(follow) X(last) X(since) X(before) X(until) \
+        X(contains)
 
 enum replay_param {
 #define X(name) PARAM_##name,
@@ -77,7 +89,7 @@ static bool take_offset(struct slice *time, int64_t *offset_ms)
 }
 
 /* A UTC date or an RFC 3339 time, rounded up to the milliseconds that observed_at has. */
-static bool parse_since(struct slice v, uint64_t *out)
+static bool parse_time(struct slice v, uint64_t *out)
 {
     char utc[48];
     char fraction[] = "000000000";
@@ -101,6 +113,28 @@ static bool parse_since(struct slice v, uint64_t *out)
     }
     *out = ms < TIMEFMT_MS_END ? ms : TIMEFMT_MS_END - 1;
     return true;
+}
+
+static int set_time(const char *name, struct slice v, uint64_t *ms, struct err *e)
+{
+    if (!parse_time(v, ms)) {
+        return err_set(e, ERR_INVALID_REPLAY_REQUEST,
+                       "%s must be like 2026-01-31, 2026-01-31T12:00:00Z or "
+                       "2026-01-31T12:00:00+01:00 (in a URL, + is %%2B)",
+                       name);
+    }
+    return 0;
+}
+
+static int set_contains(struct history_params *p, struct slice v, struct err *e)
+{
+    if (v.len == 0 || v.len > CONTAINS_BYTES_MAX) {
+        return err_set(e, ERR_INVALID_REPLAY_REQUEST, "contains must have 1 to %d bytes",
+                       CONTAINS_BYTES_MAX);
+    }
+    p->filter.contains = (struct slice){arena_copy(&p->arena, v), v.len};
+    return p->filter.contains.ptr == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a filter")
+                                          : 0;
 }
 
 static int set_param(const struct history *h, struct history_params *p, enum replay_param which,
@@ -136,10 +170,16 @@ static int set_param(const struct history *h, struct history_params *p, enum rep
                    : err_set(e, ERR_INVALID_REPLAY_REQUEST, "last must be a number from 1 to %u",
                              h->options.replay_max_limit);
     case PARAM_since:
-        return parse_since(v, &p->filter.since_ms)
+        return set_time("since", v, &p->filter.since_ms, e);
+    case PARAM_until:
+        p->filter.has_until = true;
+        return set_time("until", v, &p->filter.until_ms, e);
+    case PARAM_before:
+        return uuid7_parse(v, &p->filter.before)
                    ? 0
-                   : bad(e, "since must be like 2026-01-31, 2026-01-31T12:00:00Z or "
-                            "2026-01-31T12:00:00+01:00 (in a URL, + is %2B)");
+                   : bad(e, "before must be a UUIDv7 in canonical form");
+    case PARAM_contains:
+        return set_contains(p, v, e);
     case PARAM_COUNT:
         break;
     }
@@ -156,7 +196,7 @@ static int read_all(const struct history *h, struct http_request *req, struct hi
     while ((r = http_next_pair(&pairs, http_arena(req), &name, &value)) == 1) {
         enum replay_param which = find_param(name);
         if (which == PARAM_COUNT) {
-            return err_set(e, ERR_INVALID_REQUEST, "unknown query parameter");
+            return history_unknown_parameter(name, e);
         }
         bool repeatable = which == PARAM_source || which == PARAM_stream || which == PARAM_kind;
         if (!repeatable && (*seen & (1u << which)) != 0) {
@@ -190,6 +230,10 @@ int history_params_read(const struct history *h, struct http_request *req, struc
     }
     if (p->last != 0 && p->follow) {
         return bad(e, "last cannot be combined with follow");
+    }
+    if (p->follow &&
+        (seen & (1u << PARAM_before | 1u << PARAM_until | 1u << PARAM_contains)) != 0) {
+        return bad(e, "before, until and contains cannot be combined with follow");
     }
     if (p->last != 0) {
         p->limit = p->last;

@@ -142,8 +142,11 @@ static int read_request(struct job *job, struct http_request *req, struct err *e
     while ((r = http_next_pair(&pairs, http_arena(req), &name, &value)) == 1) {
         bool old = p->kind == PROOF_CONSISTENCY && slice_eq(name, SLICE("old"));
         bool *seen = old ? &job->has_old : &job->has_size;
-        if (*seen || (!old && !slice_eq(name, SLICE("size")))) {
-            return err_set(e, ERR_INVALID_REQUEST, "unknown or repeated query parameter");
+        if (!old && !slice_eq(name, SLICE("size"))) {
+            return history_unknown_parameter(name, e);
+        }
+        if (*seen) {
+            return err_set(e, ERR_INVALID_REQUEST, "%.*s is given twice", (int)name.len, name.ptr);
         }
         *seen = true;
         if (!log_proof_read_number(value, old ? &p->position : &p->size)) {

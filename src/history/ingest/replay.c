@@ -26,6 +26,7 @@ struct replay {
     struct buf out; /* what did not fit into a piece */
     size_t sent;    /* of out */
     bool begun, ended;
+    bool seeking; /* the first of the `last` matches has not been found yet */
     uint64_t count, bytes;
     struct uuid last_id;
     struct err e;
@@ -120,16 +121,35 @@ static void put_event(struct replay *rp, const struct line *l, struct buf *piece
     rp->last_id = l->id;
 }
 
+static int seek_last(struct replay *rp)
+{
+    int r = journal_reader_last_step(rp->reader, rp->params.last, LOOK_BYTES, &rp->e);
+    rp->seeking = r == ERR_NOT_READY;
+    return r;
+}
+
+/* A cursor at the frontier tells the client that it has everything, also after a full page. */
+static int end_page(struct replay *rp, bool stopped)
+{
+    bool at_end = !stopped || uuid_cmp(&rp->last_id, &rp->snapshot.last_id) == 0;
+    int r = at_end ? journal_reader_check_end(rp->reader, &rp->e) : 0;
+    if (r != 0) {
+        return fail(rp, r);
+    }
+    finish(rp, stopped);
+    return 0;
+}
+
 /* One step: another event, or the end. 0, ERR_NOT_READY when LOOK_BYTES held nothing to send, or
  * the code that cuts the answer. */
 static int step(struct replay *rp, struct buf *piece)
 {
     if (rp->count == rp->params.limit || (!rp->ndjson && rp->bytes >= PAGE_BYTES_MAX)) {
-        finish(rp, true);
-        return 0;
+        return end_page(rp, true);
     }
     struct line l;
-    int r = journal_reader_next(rp->reader, &l, LOOK_BYTES, &rp->e);
+    int r = rp->seeking ? seek_last(rp) : 0;
+    r = r != 0 ? r : journal_reader_next(rp->reader, &l, LOOK_BYTES, &rp->e);
     if (r == 1) {
         put_event(rp, &l, piece);
         return rp->out.failed ? fail(rp, ERR_NO_MEMORY) : 0;
@@ -137,8 +157,7 @@ static int step(struct replay *rp, struct buf *piece)
     if (r < 0) {
         return r == ERR_NOT_READY ? r : fail(rp, r);
     }
-    finish(rp, false);
-    return 0;
+    return end_page(rp, false);
 }
 
 /* Moves as much of out into the piece as fits. */
@@ -196,6 +215,22 @@ static void replay_close(void *ctx)
     free(rp);
 }
 
+/* Does the first slice of the work while a failure can still become the response's status. JSON has
+ * no error record, so a page that may reach a cut is read ahead. */
+static int read_ahead(struct replay *rp)
+{
+    int cut = journal_reader_check_end(rp->reader, &rp->e);
+    int r = 0;
+
+    if (rp->params.last != 0) {
+        r = cut != 0 ? cut : seek_last(rp);
+    }
+    while (r == 0 && cut != 0 && !rp->ndjson && !rp->ended) {
+        r = step(rp, &(struct buf){0});
+    }
+    return r == ERR_NOT_READY ? 0 : r;
+}
+
 static void open_work(void *ctx)
 {
     struct replay *rp = ctx;
@@ -203,9 +238,7 @@ static void open_work(void *ctx)
         rp->params.has_after && history_cursor_unknown(rp->h->journal, &rp->params.after);
     rp->code = journal_reader_open(rp->h->journal, rp->params.has_after ? &rp->params.after : NULL,
                                    NULL, &rp->params.filter, &rp->snapshot, &rp->reader, &rp->e);
-    if (rp->code == 0 && rp->params.last != 0) {
-        rp->code = journal_reader_last(rp->reader, rp->params.last, &rp->e);
-    }
+    rp->code = rp->code != 0 ? rp->code : read_ahead(rp);
 }
 
 static void open_done(void *ctx, struct http_request *req)

@@ -71,7 +71,7 @@ static int set_param(struct streams_page *pg, struct slice name, struct slice v,
                    ? 0
                    : bad(e, "limit must be a number from 1 to 1000");
     }
-    return err_set(e, ERR_INVALID_REQUEST, "unknown query parameter");
+    return history_unknown_parameter(name, e);
 }
 
 static int read_params(struct streams_page *pg, struct http_request *req, struct err *e)
@@ -134,6 +134,12 @@ static void page_work(void *ctx)
     struct streams_page *pg = ctx;
     struct journal *j = pg->h->journal;
     journal_get_frontier(j, &pg->frontier);
+    if (!pg->has_through || uuid_cmp(&pg->through, &pg->frontier.last_id) > 0) {
+        pg->code = journal_check_end(j, &pg->e);
+        if (pg->code != 0) {
+            return;
+        }
+    }
     if (pg->has_through) {
         pg->code = journal_has_event(j, &pg->through, &pg->e);
         if (pg->code == 0) {

@@ -13,11 +13,13 @@
  * failure of the write, and any failure of a sync, poisons the journal: the kernel may have dropped
  * the pages, so a second sync would lie (RELIABILITY R5). */
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/problem.h"
 #include "base/thread.h"
 #include "base/timefmt.h"
 #include "history/journal/chain.h"
@@ -30,6 +32,23 @@
 #define CLOCK_WARN_MS    60000
 #define GROUP_KEEP_BYTES (8u << 20) /* a larger buffer is given back after its commit */
 #define SPACE_RETRY_NS   UINT64_C(1000000000)
+
+static const struct problem_kind clock_behind = {
+    .code = "history_clock_behind",
+    .title = "New history events get a time in the future",
+    .remedy = "Check the clock. If it is right now, `observed_at` stays ahead until the clock "
+              "catches up, which affects reads by time. Order is unaffected."};
+
+/* The problem expires when the clock catches up, even without another append. */
+static void report_clock(uint64_t behind_ms)
+{
+    char detail[128];
+    uint64_t seconds = behind_ms / 1000 < UINT32_MAX ? behind_ms / 1000 : UINT32_MAX;
+
+    (void)snprintf(detail, sizeof detail, "the last event was %llu seconds ahead",
+                   (unsigned long long)(behind_ms / 1000));
+    problem_raise_until(&clock_behind, "", detail, os_clock_mono_ns() + seconds * NS_PER_S);
+}
 
 /* ---- staging ---- */
 
@@ -58,10 +77,9 @@ static int begin_group(struct journal *j, struct err *e)
     j->group_ms = now > last ? now : last;
     bool ahead = last > now + CLOCK_WARN_MS;
     if (ahead && !j->clock_warned) {
-        log_line(LOG_WARN, "journal",
-                 "the clock is %llu ms behind the last event; ids and observed_at keep that "
-                 "event's time",
-                 (unsigned long long)(last - now));
+        report_clock(last - now);
+    } else if (!ahead && j->clock_warned) {
+        problem_clear(&clock_behind, "");
     }
     j->clock_warned = ahead;
     metric_set(METRIC_JOURNAL_CLOCK_AHEAD_MS, last > now ? last - now : 0);

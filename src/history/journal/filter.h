@@ -7,12 +7,19 @@
 
 #include "base/slice.h"
 #include "base/text.h"
+#include "base/uuid.h"
 
 /* Each field is a list of alternatives: canonical JSON strings with their quotes, separated by line
  * feeds, which such strings cannot contain. A NULL ptr allows any value. */
 struct journal_filter {
     struct slice source, stream, record_key, kind;
     uint64_t since_ms; /* the earliest observed_at */
+
+    /* Followers do not support the conditions below. */
+    struct slice contains; /* bytes of the payload; empty for any */
+    struct uuid before;    /* exclusive; zero for none */
+    uint64_t until_ms;     /* exclusive, if has_until */
+    bool has_until;
 };
 
 static inline bool filter_allows(struct slice list, struct slice value)
@@ -28,7 +35,7 @@ static inline bool filter_allows(struct slice list, struct slice value)
     return slice_eq(list, value);
 }
 
-/* Whether any condition other than the time is set. */
+/* Whether a condition is set that the index covers. */
 static inline bool filter_has_values(const struct journal_filter *f)
 {
     return f->source.ptr != NULL || f->stream.ptr != NULL || f->record_key.ptr != NULL ||

@@ -81,9 +81,10 @@ struct journal {
     atomic_bool poisoned;             /* once it is true, cause does not change any more */
     bool damaged, no_space;           /* [lock] damaged: poisoned by what was found at the start */
     char cause[256];                  /* [lock] */
-    char read_damage[256];            /* [lock] the first damage that a read found */
-    bool poisoned_by_read;            /* [lock] and by nothing else: the writer is intact */
-    uint32_t sealed_count;            /* [lock] generations, the first ones, that are sealed */
+    atomic_bool end_lost;  /* damage hides the newest events; set before the frontier moves back */
+    char read_damage[256]; /* [lock] the first damage that a read found */
+    bool poisoned_by_read; /* [lock] and by nothing else: the writer is intact */
+    uint32_t sealed_count; /* [lock] generations, the first ones, that are sealed */
     uint64_t sealed_bytes, stored_bytes; /* [lock] their plain bytes, and those of their files */
     uint64_t manifest_bytes;             /* committed; whoever holds sealer.work, or the opening */
     char damaged_segment[256];           /* the opening's: of one that could not be made again */

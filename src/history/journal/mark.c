@@ -25,8 +25,7 @@ static void compute_checksum(const struct mark_record *record, uint8_t out[SHA25
     sha256_once(slice_of(record, offsetof(struct mark_record, checksum)), out);
 }
 
-/* ERR_CORRUPT if the file is damaged. A missing file gives the empty history. */
-static int load(struct mark *m, struct err *e)
+int mark_load(struct mark *m, struct err *e)
 {
     char path[OS_PATH_BYTES];
     uint8_t expected[SHA256_LEN];
@@ -126,7 +125,7 @@ static int check(struct mark *m, struct err *e)
 {
     struct journal_status status;
     struct err cause;
-    int r = load(m, e);
+    int r = mark_load(m, e);
 
     if (r != 0) {
         cause = *e;

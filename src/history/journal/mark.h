@@ -29,6 +29,9 @@ struct mark {
     struct mark_record saved;
 };
 
+/* Reads the file into `saved`; only `data` need be set. ERR_CORRUPT if the file is damaged. A
+ * missing file gives the empty history. */
+int mark_load(struct mark *m, struct err *e) MUST_CHECK;
 /* Records a complete frontier durably, and gives the epoch under which it may be signed. */
 int mark_advance(struct mark *m, const struct journal_frontier *f, char epoch[EPOCH_LEN + 1],
                  struct err *e) MUST_CHECK;

@@ -230,9 +230,11 @@ static int open_locked(struct journal *j, struct err *e)
         /* Behind damage nothing is believed, so there is no tail; journal_close leaves the files
          * alone. */
         (void)os_close(fd);
+        j->end_lost = true;
         return r;
     }
     r = journal_recover_tail(j, fd, e);
+    j->end_lost = r == ERR_CORRUPT;
     if (r == 0 && j->damaged_segment[0] != '\0') { /* its events are read, or lost, with the rest */
         r = err_set(e, ERR_CORRUPT, "%s", j->damaged_segment);
     }
@@ -313,6 +315,7 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
     mutex_init(&j->skip_tail.lock);
     sealer_init(&j->sealer);
     atomic_init(&j->poisoned, false);
+    atomic_init(&j->end_lost, false);
     atomic_init(&j->indexing, false);
     atomic_init(&j->rebuild.stop, false);
     j->frontier.empty = true;

@@ -204,9 +204,16 @@ int reader_take_line(struct journal_reader *r, uint64_t limit, struct line *l, s
     return 1;
 }
 
-static bool is_too_early(const struct journal_reader *r, const struct line *l)
+/* `time` is spelled as in lines, or is empty. */
+static bool is_earlier(const struct line *l, const char *time)
 {
-    return r->filter.since_ms != 0 && memcmp(l->observed_at.ptr, r->since, TIMEFMT_MS_LEN) < 0;
+    return time[0] != '\0' && memcmp(l->observed_at.ptr, time, TIMEFMT_MS_LEN) < 0;
+}
+
+static bool payload_contains(struct slice payload, struct slice text)
+{
+    return memmem(payload.ptr, payload.len, text.ptr, text.len) != NULL &&
+           !erasure_is_blank(payload);
 }
 
 bool reader_matches(const struct journal_reader *r, const struct line *l)
@@ -214,7 +221,8 @@ bool reader_matches(const struct journal_reader *r, const struct line *l)
     const struct journal_filter *f = &r->filter;
     return filter_allows(f->record_key, l->record_key) && filter_allows(f->stream, l->stream) &&
            filter_allows(f->source, l->source) && filter_allows(f->kind, l->kind) &&
-           !is_too_early(r, l);
+           !is_earlier(l, r->since) &&
+           (f->contains.len == 0 || payload_contains(l->payload, f->contains));
 }
 
 void reader_plan(struct journal_reader *r)
@@ -281,14 +289,14 @@ static int next_line(struct journal_reader *r, struct line *l, struct err *e)
 int journal_reader_next(struct journal_reader *r, struct line *l, uint64_t budget_bytes,
                         struct err *e)
 {
-    uint64_t looked = 0;
     for (;;) {
         int code = next_line(r, l, e);
         if (code != 1 || reader_matches(r, l)) {
             return code;
         }
-        looked += r->last;
-        if (budget_bytes != 0 && looked >= budget_bytes) {
+        r->looked += r->last;
+        if (budget_bytes != 0 && r->looked >= budget_bytes) {
+            r->looked = 0;
             return ERR_NOT_READY;
         }
     }
@@ -311,9 +319,10 @@ int reader_take_line_from(struct journal_reader *r, uint64_t at, uint64_t limit,
     return reader_take_line(r, limit, l, e);
 }
 
-/* Moves to the current generation's first line that is after the id, if one is given, and not too
- * early. Neither ids nor times decrease. */
-static int seek_in_generation(struct journal_reader *r, const struct uuid *after, struct err *e)
+/* Moves to the current generation's first line that is after the id, if one is given, and not
+ * earlier than the time. Neither ids nor times decrease. */
+static int seek_in_generation(struct journal_reader *r, const struct uuid *after, const char *time,
+                              struct err *e)
 {
     uint64_t limit;
     int code = reader_hold(r, &limit, e);
@@ -326,7 +335,7 @@ static int seek_in_generation(struct journal_reader *r, const struct uuid *after
         code = reader_take_line_from(r, mid, limit, &l, e);
         if (code != 1) {
             hi = mid;
-        } else if ((after != NULL && uuid_cmp(&l.id, after) <= 0) || is_too_early(r, &l)) {
+        } else if ((after != NULL && uuid_cmp(&l.id, after) <= 0) || is_earlier(&l, time)) {
             lo = r->offset;
         } else {
             hi = mid;
@@ -339,7 +348,7 @@ static int seek_in_generation(struct journal_reader *r, const struct uuid *after
 
 /* Advances *n to the last generation whose first line is too early, if there is one. It reads the
  * lines, because another program's ids say nothing about the time. */
-static int find_time(struct journal_reader *r, uint32_t *n, struct err *e)
+static int find_time(struct journal_reader *r, const char *time, uint32_t *n, struct err *e)
 {
     for (uint32_t hi = r->end_generation; *n < hi;) {
         uint32_t mid = hi - (hi - *n) / 2;
@@ -351,7 +360,7 @@ static int find_time(struct journal_reader *r, uint32_t *n, struct err *e)
         if (code < 0) {
             return code;
         }
-        if (code == 1 && is_too_early(r, &l)) {
+        if (code == 1 && is_earlier(&l, time)) {
             *n = mid;
         } else {
             hi = mid - 1;
@@ -360,17 +369,71 @@ static int find_time(struct journal_reader *r, uint32_t *n, struct err *e)
     return 0;
 }
 
-static int seek(struct journal_reader *r, const struct uuid *after, struct err *e)
+static int seek(struct journal_reader *r, const struct uuid *after, const char *time, struct err *e)
 {
     uint32_t n = after != NULL ? find_generation(r->j, r->end_generation, after) : 0;
     if (n > r->end_generation) {
         r->done = true;
         return 0;
     }
-    r->piece = SEEK_PIECE;
-    int code = r->filter.since_ms != 0 ? find_time(r, &n, e) : 0;
+    int code = time[0] != '\0' ? find_time(r, time, &n, e) : 0;
     reader_place(r, n, 0);
-    code = code != 0 ? code : seek_in_generation(r, after, e);
+    return code != 0 ? code : seek_in_generation(r, after, time, e);
+}
+
+struct uuid reader_id_before(const struct uuid *id)
+{
+    struct uuid before = *id;
+    for (int i = 15; i >= 0; i--) {
+        if (before.byte[i]-- != 0) {
+            break;
+        }
+    }
+    return before;
+}
+
+/* Makes the reader end ahead of the line that `seek` finds, if there is one, and rewinds it. */
+static int seek_end(struct journal_reader *r, const struct uuid *after, const char *time,
+                    struct err *e)
+{
+    struct line l;
+
+    ensure(!filter_has_values(&r->filter)); /* a plan could skip that line */
+    int code = seek(r, after, time, e);
+    code = code != 0 ? code : next_line(r, &l, e);
+    if (code == 1) {
+        r->bounded = true;
+        r->end_generation = r->generation;
+        r->end_offset = r->offset - r->last;
+    }
+    r->done = false;
+    reader_place(r, 0, 0);
+    return code < 0 ? code : 0;
+}
+
+/* Finds both ends of the read, and sets its filter. */
+static int select_range(struct journal_reader *r, const struct uuid *after,
+                        const struct journal_filter *f, struct err *e)
+{
+    int code = 0;
+
+    r->piece = SEEK_PIECE;
+    if (!uuid_is_zero(&f->before)) {
+        struct uuid last = reader_id_before(&f->before);
+        code = seek_end(r, &last, "", e);
+    }
+    if (code == 0 && f->has_until) {
+        char until[TIMEFMT_MS_LEN + 1];
+        timefmt_ms(until, f->until_ms);
+        code = seek_end(r, NULL, until, e);
+    }
+    r->filter = *f;
+    if (f->since_ms != 0) {
+        timefmt_ms(r->since, f->since_ms);
+    }
+    if (code == 0 && (after != NULL || f->since_ms != 0)) {
+        code = seek(r, after, r->since, e);
+    }
     r->piece = WINDOW;
     return code;
 }
@@ -379,6 +442,7 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
                         const struct journal_filter *filter, struct journal_frontier *snapshot,
                         struct journal_reader **out, struct err *e)
 {
+    static const struct journal_filter everything;
     struct journal_reader *r = calloc(1, sizeof *r);
     if (r == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for a reader");
@@ -387,10 +451,6 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
     r->erasures = atomic_load(&j->eraser.count);
     r->piece = WINDOW;
     buf_init(&r->window, LINE_MAX_BYTES);
-    if (filter != NULL) {
-        r->filter = *filter;
-        timefmt_ms(r->since, filter->since_ms);
-    }
     mutex_lock(&j->lock);
     r->snapshot = j->frontier;
     r->done = j->frontier.empty || j->generation_count == 0;
@@ -405,7 +465,8 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
         r->through = *through;
         r->snapshot.last_id = *through;
     }
-    int code = (after != NULL || r->filter.since_ms != 0) && !r->done ? seek(r, after, e) : 0;
+    filter = filter != NULL ? filter : &everything;
+    int code = r->done ? 0 : select_range(r, after, filter, e);
     let_go(r);
     if (code != 0) {
         journal_reader_close(r);
@@ -423,6 +484,16 @@ void journal_reader_close(struct journal_reader *r)
     reader_release(r);
     buf_free(&r->window);
     free(r);
+}
+
+int journal_check_end(struct journal *j, struct err *e)
+{
+    return j->end_lost ? err_set(e, ERR_CORRUPT, "damage has cut off the end of the history") : 0;
+}
+
+int journal_reader_check_end(const struct journal_reader *r, struct err *e)
+{
+    return r->bounded ? 0 : journal_check_end(r->j, e);
 }
 
 void journal_reader_again(struct journal_reader *r)

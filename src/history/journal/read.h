@@ -29,11 +29,20 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
 /* Puts a fresh reader so that it will give the last n matching events of its snapshot. Reads
  * backward. */
 int journal_reader_last(struct journal_reader *r, uint64_t n, struct err *e) MUST_CHECK;
+/* The same in steps: returns ERR_NOT_READY after about `budget_bytes`. Repeat the call then. */
+int journal_reader_last_step(struct journal_reader *r, uint64_t n, uint64_t budget_bytes,
+                             struct err *e) MUST_CHECK;
 void journal_reader_close(struct journal_reader *r);
+
+/* ERR_CORRUPT if damage has cut off the history's end, so that the frontier is not its newest
+ * event. Call it after taking the frontier. */
+int journal_check_end(struct journal *j, struct err *e) MUST_CHECK;
+/* The same, unless the reader's `before` or `until` ends it ahead of the cut. */
+int journal_reader_check_end(const struct journal_reader *r, struct err *e) MUST_CHECK;
 
 /* 1: the next matching event (*l is valid until the next call). 0: the snapshot is exhausted.
  * Negative: ERR_IO, ERR_CORRUPT, ERR_NO_MEMORY. With `budget_bytes` not 0 it answers ERR_NOT_READY
- * after having looked at about that many bytes without a match, so that a caller can look up
+ * each time it has passed over about that many bytes in all, so that a caller can look up
  * (client gone, shutdown) and go on by calling again; *l is then the last one it has looked at. */
 int journal_reader_next(struct journal_reader *r, struct line *l, uint64_t budget_bytes,
                         struct err *e) MUST_CHECK;

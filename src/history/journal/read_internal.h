@@ -7,6 +7,22 @@
 #include "history/journal/read.h"
 #include "history/journal/skip.h"
 
+struct reader_position {
+    uint32_t generation;
+    uint64_t offset; /* the start of a line */
+};
+
+/* The progress of a backward search. */
+struct last_search {
+    bool begun;
+    uint64_t found;
+    struct reader_position oldest; /* of the matches found */
+    struct reader_position floor;  /* earlier lines precede the filter's time */
+    uint32_t generations_left;     /* the search is in the last of them */
+    uint64_t until;                /* that generation has been searched from this offset on */
+    uint64_t piece_bytes;
+};
+
 struct journal_reader {
     struct journal *j;
     struct journal_filter filter;
@@ -15,6 +31,7 @@ struct journal_reader {
     uint32_t end_generation; /* ordinal of the last one to read */
     uint64_t end_offset;     /* bytes of it that belong to the snapshot */
     bool stop_at_through;    /* end by id: `through` was given */
+    bool bounded;            /* the snapshot has an event beyond `before` or `until` */
     bool done;
     uint32_t generation;
     uint64_t offset;
@@ -31,8 +48,12 @@ struct journal_reader {
     bool planned;                   /* `plan` is for the current generation */
     struct skip_plan plan;
     uint64_t plan_limit; /* that generation's bytes in the snapshot */
+    uint64_t looked;     /* bytes searched since the last ERR_NOT_READY */
+    struct last_search search;
 };
 
+/* The ID just below, which need not be an event's. */
+struct uuid reader_id_before(const struct uuid *id);
 /* Moves to the start of a line, and empties the window. */
 void reader_place(struct journal_reader *r, uint32_t generation, uint64_t offset);
 /* Makes the plan for the rest of the current generation, unless there is one. */

@@ -7,8 +7,7 @@
 #include <stdlib.h>
 
 #include "base/thread.h"
-#include "history/journal/internal.h"
-#include "history/journal/read.h"
+#include "history/journal/read_internal.h"
 
 struct collect {
     struct streams *table;
@@ -135,12 +134,7 @@ int journal_read_streams_range(struct journal *j, const struct uuid *through,
 int journal_reader_open_at(struct journal *j, const struct uuid *id, struct journal_reader **out,
                            struct line *l, struct err *e)
 {
-    struct uuid before = *id;
-    for (int i = 15; i >= 0; i--) { /* the id just below */
-        if (before.byte[i]-- != 0) {
-            break;
-        }
-    }
+    struct uuid before = reader_id_before(id);
     int code = journal_reader_open(j, &before, NULL, NULL, NULL, out, e);
     if (code != 0) {
         return code;

@@ -61,6 +61,7 @@ static void settle(struct journal *j, struct generation *g, const struct scan *s
     if (!whole) {
         g->bytes = s->offset;
         g->cut = true;
+        j->end_lost = true;
         g->last_id = s->events > 0 ? s->last_id : g->last_id;
         j->generation_count = g->ordinal + 1;
         j->frontier = rb->at;
@@ -325,6 +326,7 @@ static void publish(struct journal *j, bool damaged)
 {
     struct rebuild *rb = &j->rebuild;
     mutex_lock(&j->lock);
+    j->end_lost = j->end_lost || damaged;
     j->frontier = rb->at;
     j->bytes = rb->bytes;
     if (damaged && rb->next < rb->total) {
@@ -428,6 +430,7 @@ static int rebuild_tail(struct journal *j, struct err *e)
         r = err_set_at(e, ERR_CORRUPT, s.offset, "tail.ndjson is damaged at byte %llu: %s",
                        (unsigned long long)s.offset, why.text);
         mutex_lock(&j->lock);
+        j->end_lost = true;
         tail->bytes = s.offset;
         tail->events = s.events;
         tail->last_id = s.last_id;

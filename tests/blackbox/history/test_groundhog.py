@@ -5,6 +5,7 @@ import random
 import pytest
 from conftest import batch, event, replay_all, tallyman, verify
 from groundhog_dir import Broken, Ids, check, head_of, lines, make
+from salvage import salvage
 
 pytestmark = pytest.mark.no_engine
 
@@ -115,7 +116,7 @@ def test_what_is_malformed_is_corruption(foreign, change):
     server.start()
     ready = server.get("/readyz")
     assert ready.status == 503 and ready.json["cause"] == "damaged"
-    served = replay_all(server)
+    served = salvage(server)
     assert served == stored(events)[:len(served)]
     assert server.append(batch("new")).status == 503
     assert server.stop() == 0

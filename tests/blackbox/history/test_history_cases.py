@@ -8,6 +8,7 @@ import threading
 
 import pytest
 from conftest import batch, event, replay_all, tallyman, verify
+from salvage import salvage
 from waiting import HANG_SECONDS
 from world import wait_ready
 
@@ -196,7 +197,7 @@ def test_L25_damage_in_an_early_generation_and_no_index(make_server):
     ready = server.get("/readyz")
     assert ready.status == 503
     assert ready.json["cause"] == "damaged" and f"byte {start_of_batch}" in ready.json["detail"]
-    served = replay_all(server)
+    served = salvage(server)
     assert served == whole[:len(served)]
     before = sum(len(p.read_bytes().splitlines()) for p in pending[:2])
     assert before <= len(served) < before + len(raw.splitlines())

@@ -185,6 +185,25 @@ def test_history_and_files_are_sent_and_a_restore_needs_review(start, receiver, 
         assert hook.do("resume", reviewed=True)["state"] == "active"
 
 
+@pytest.mark.no_engine
+def test_a_history_replay_waits_at_damage_and_continues_after_the_repair(start, receiver):
+    server = start()
+    for n in range(4):
+        server.append(batch(f"b{n}", event(n)))
+    hook = Hook(Client(server), receiver.url, source="history")
+    server.stop()
+    tail = server.data / "journal/tail.ndjson"
+    whole = tail.read_bytes()
+    tail.write_bytes(whole.replace(b'{"n":2}', b'{"n":9}'))
+    server.start()
+    hook.do("replay", 202)
+    hook.wait_for_error("damage")
+    server.stop()
+    tail.write_bytes(whole)
+    server.start()
+    wait_for(lambda: {item["data"]["payload"]["n"] for item in receiver.items} == {0, 1, 2, 3})
+
+
 @pytest.mark.integration
 @pytest.mark.no_engine
 def test_a_history_payload_that_is_erased_before_its_turn_is_not_sent(start, receiver):

@@ -9,6 +9,7 @@ import socket
 import pytest
 from conftest import batch, event, replay_all, tallyman, verify
 from ledger import NDJSON
+from salvage import salvage
 from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
@@ -146,7 +147,7 @@ def test_L25_a_damaged_closed_generation_that_is_read_at_the_start(stopped):
     assert report["failure"]["code"] == "content_hash_mismatch"
     before = contents(stopped.data / "journal")
     stopped.start()
-    assert [e["batch_id"] for e in replay_all(stopped)] == ["b0"]
+    assert [e["batch_id"] for e in salvage(stopped)] == ["b0"]
     ready = stopped.get("/readyz")
     assert ready.status == 503 and "damaged at byte 0" in ready.json["detail"]
     assert stopped.append(batch("more")).status == 503

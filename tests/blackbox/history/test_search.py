@@ -1,0 +1,134 @@
+"""`before`, `until` and `contains`, compared with a plain scan."""
+import itertools
+import json
+import random
+import urllib.parse
+
+import pytest
+from conftest import batch, event, replay_all
+from test_filters import read
+from waiting import wait_for
+
+pytestmark = pytest.mark.no_engine
+BLOCK_BYTES = 64 << 10
+NDJSON = {"Accept": "application/x-ndjson"}
+CONDITIONS = {
+    "source": lambda e, value: e["source"] == value,
+    "stream": lambda e, value: e["stream"] == value,
+    "kind": lambda e, value: e["kind"] == value,
+    "record_key": lambda e, value: e["record_key"] == value,
+    "since": lambda e, value: e["observed_at"] >= value,
+    "until": lambda e, value: e["observed_at"] < value,
+    "after": lambda e, value: e["event_id"] > value,
+    "before": lambda e, value: e["event_id"] < value,
+    "contains": lambda e, value: value in e["text"]}
+
+
+def edge_positions(server):
+    """The positions of the events on both sides of each border between blocks or generations."""
+    edges, position = set(), 0
+    for path in *sorted(server.data.glob("journal/pending/*")), server.data / "journal/tail.ndjson":
+        offset = 0
+        for line in path.read_bytes().rstrip(b"\0").splitlines(keepends=True):
+            if offset == 0 or offset // BLOCK_BYTES != (offset + len(line)) // BLOCK_BYTES:
+                edges |= {position - 1, position, position + 1}
+            offset += len(line)
+            position += 1
+    return sorted({edge % position for edge in edges})
+
+
+def read_ids(server, query):
+    ids = []
+    while True:
+        page = server.get("/v1/events?" + urllib.parse.urlencode(query)).json
+        ids += [e["event_id"] for e in page["events"]]
+        if "last" in query or page["next_after"] >= page["snapshot_through_event_id"]:
+            return ids
+        query = {**query, "after": page["next_after"]}
+
+
+@pytest.mark.parametrize("state", ["plain", "sealed", "erased"])
+def test_every_combination_matches_a_scan(make_server, state):
+    chance = random.Random(state)
+    server = make_server("--generation-bytes", "256KiB")
+    for n in range(70):
+        events = [event(stream=chance.choice("st"), key=f"k{chance.randrange(3) + n // 30}", kind=chance.choice("uud"),
+                        payload={"actor": chance.choice(["u7", "u70", "zoë", None]),
+                                 "fill": "x" * chance.choices([chance.randrange(3000), 140000], [150, 1])[0]})
+                  for _ in range(chance.randrange(1, 9))]
+        assert server.append(batch(f"b{n}", *events, source=chance.choice("ab"))).status == 200
+    edges = edge_positions(server)
+    if state != "plain":
+        server.cli("seal", check=0)
+    if state == "erased":
+        server.cli("erase", "--source", "a", "--record-key", "k2", "--yes", check=0)
+    events = replay_all(server)
+    for e in events:
+        e["text"] = json.dumps(e["payload"], ensure_ascii=False, separators=(",", ":")) if e["payload"] else ""
+
+    results = []
+    for chosen in itertools.product([False, True], repeat=len(CONDITIONS)):
+        ends = sorted(chance.choices(edges, k=4), reverse=chance.random() < 0.05)
+        since, after, until, before = (events[at] for at in chance.sample(ends[:2], 2) + chance.sample(ends[2:], 2))
+        values = {**events[(ends[1] + ends[2]) // 2], "since": since["observed_at"], "until": until["observed_at"],
+                  "after": after["event_id"], "before": before["event_id"],
+                  "contains": chance.choice(['"actor":"u7"', "u7", "ë", "null", '"}', "record_key"])}
+        query = {name: values[name] for name in itertools.compress(CONDITIONS, chosen)}
+        expected = [e["event_id"] for e in events if all(CONDITIONS[name](e, query[name]) for name in query)]
+        count = chance.choice([1, 7, 1000])
+        assert read_ids(server, {**query, "limit": max(count, len(expected) // 2)}) == expected, query
+        if "after" not in query:
+            assert read_ids(server, {**query, "last": count}) == expected[-count:], (query, count)
+        results.append(bool(expected))
+    assert sum(results) > len(results) / 2
+
+
+def test_a_long_search_gives_way_and_ends_with_its_client(make_server):
+    server = make_server("--generation-bytes", "16MiB")
+    for n in range(40):
+        filler = [event(payload="x" * 50000)] * 20
+        assert server.append(batch(f"b{n}", event(payload=f"needle {n}"), *filler)).status == 200
+
+    def chunks(query):
+        """Each chunk of the response is one turn on a worker."""
+        connection = server.connection()
+        connection.request("GET", "/v1/events?" + query, headers=NDJSON)
+        with connection.getresponse() as response:
+            yield from iter(lambda: response.read1(1 << 20), b"")
+        connection.close()
+
+    for more in "", "&last=50", "&last=50&source=test":
+        for text, numbers in ("absent", []), ("needle", range(40)), ("needle+0", [0]):
+            pieces = list(chunks(f"contains={text}{more}"))
+            *found, end = map(json.loads, b"".join(pieces).splitlines())
+            assert [e["payload"] for e in found] == [f"needle {n}" for n in numbers] and end["type"] == "page"
+            assert len(pieces) >= 5
+
+    def bytes_read():
+        with open(f"/proc/{server.process.pid}/io", encoding="ascii") as io:
+            return int(io.readline().split()[1])
+
+    def read_by_abandoned_search():
+        before, connection = bytes_read(), server.connection()
+        connection.request("GET", "/v1/events?contains=absent&last=1")
+        connection.close()
+        assert read(server, contains="absent", last=1) == []  # takes as many turns as the first would
+        return bytes_read() - before
+
+    wait_for(lambda: read_by_abandoned_search() < 75_000_000)  # two whole searches read over 80 MB
+
+
+def test_the_command_and_invalid_parameters(make_server):
+    server = make_server("--generation-bytes", "64KiB")
+    assert read(server, until="2020-01-01", contains="a", last=1) == []
+    last = server.append(batch("b", *map(event, range(20)))).json["last_event_id"]
+    printed = server.cli("replay", "--contains", '"n":1', "--before", last, "--until", "9000-01-01", "--last", "2", check=0)
+    assert [json.loads(line)["payload"]["n"] for line in printed.stdout.splitlines()] == [17, 18]
+    assert read(server, until="1970-01-01") == read(server, until="0001-01-01") == read(server, contains="x" * 256) == []
+    assert len(read(server, before="ffffffff-ffff-7000-8000-000000000000")) == 20
+    for query in ("before=1", "until=noon", "contains=", "contains=" + "x" * 257, "contains=a&contains=b",
+                  "contains=a&follow=true", "until=2020-01-01&follow=true", f"before={last}&follow=true"):
+        response = server.get("/v1/events?" + query)
+        assert response.status == 400 and query.split("=")[0] in response.json["message"], query
+    for path in "events", "streams", "head", "checkpoint":
+        assert 'unknown query parameter "untill' in server.get(f"/v1/{path}?untill=1").json["message"]
