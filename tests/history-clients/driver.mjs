@@ -70,6 +70,36 @@ async function checkTypes() {
   }
 }
 
+async function cursor() {
+  const reader = client.replay(filters);
+  await list(reader);
+  console.log(reader.cursor);
+}
+
+async function updateRecord() {
+  const mine = event(0), seen = [];
+  const rivals = [mine, event('other')];
+  const decide = async (events) => {
+    seen.push(events.length);
+    await client.append('e', [rivals.shift()], { batchId: `rival-${seen.length}` });
+    return [mine];
+  };
+  await client.append('e', [event('other')], { batchId: 'first' });
+  for (const status of ['committed', 'duplicate']) {
+    assert.equal((await client.update('e', 's', decide, { batchId: '1', recordKey: mine.record_key })).status, status);
+  }
+  assert.deepEqual(seen, [0, 1], 'only a change to the same record needs a new decision');
+  await assert.rejects(client.update('e', 's', () => [mine], { batchId: '2', recordKey: 'another' }), /only events/);
+  await assert.rejects(client.update('e', 's', () => [], { batchId: '2', recordKey: undefined }), TypeError);
+}
+
+async function count() {
+  const decide = (events) => [{ ...event(events.length), record_key: filters.key }];
+  for (let n = 0; n < batches; n++) {
+    console.log((await client.update('test', 's', decide, { batchId: `${process.pid}-${n}`, recordKey: filters.key })).status);
+  }
+}
+
 async function api() {
   assert.deepEqual([await list(client.replay()), await list(client.streams())], [[], []]);
   const numbers = [...Array(2100).keys()];
@@ -115,13 +145,14 @@ async function api() {
   assert.deepEqual(await list(client.replay({ source: 'd' })), ['rival', 1]);
   assert.equal((await client.retire('d')).final_frontier, receipt.last_event_id);
   await assert.rejects(client.append('d', [event(1)], { batchId: '2' }), { name: 'SourceRetired' });
+  await updateRecord();
   await checkArguments();
   await checkTypes();
   console.log('passed');
 }
 
 try {
-  await { api, append, follow: read, replay: read }[command]();
+  await { api, append, count, cursor, follow: read, replay: read }[command]();
 } catch (error) {
   if (!(error instanceof TallymanError)) throw error;
   console.log(error.name, error.status ?? '');

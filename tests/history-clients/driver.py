@@ -122,6 +122,35 @@ def again():
     asyncio.run(consume())
 
 
+def cursor():
+    list(reader := client.replay(**options))
+    print(reader.cursor)
+
+
+def update_record():
+    mine, seen = event(0), []
+    rivals = [mine, event("other")]
+
+    def decide(events):
+        seen.append(len(events))
+        client.append("e", [rivals.pop(0)], batch_id=f"rival-{len(seen)}")
+        return [mine]
+
+    client.append("e", [event("other")], batch_id="first")
+    for status in "committed", "duplicate":
+        assert client.update("e", "s", decide, batch_id="1", record_key=mine["record_key"])["status"] == status
+    assert seen == [0, 1], "only a change to the same record needs a new decision"
+    raises(ValueError, client.update, "e", "s", lambda _: [mine], batch_id="2", record_key="another")
+    raises(TypeError, client.update, "e", "s", lambda _: [], batch_id="2", record_key=None)
+
+
+def count():
+    key = options["key"]
+    for _ in range(options["batches"]):
+        print(client.update("test", "s", lambda events: [{**event(len(events)), "record_key": key}],
+                            batch_id=str(uuid.uuid4()), record_key=key)["status"])
+
+
 def api():
     assert list(client.replay()) == list(client.streams()) == []
     receipt = client.append("a", (event(n, f"s{n}") for n in range(2100)), batch_id="1")
@@ -163,6 +192,7 @@ def api():
     assert [e["payload"] for e in client.replay(source="d")] == ["rival", 1]
     assert client.retire("d")["final_frontier"] == receipt["last_event_id"]
     raises(tallyman.SourceRetired, client.append, "d", [event(1)], batch_id="2")
+    update_record()
     arguments()
     filter_types()
     asyncio.run(async_callback())

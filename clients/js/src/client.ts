@@ -2,9 +2,10 @@
 import { FrontierConflict } from './errors.js';
 import type {
   Abortable, AppendOptions, ClientOptions, Event, FollowOptions, NewEvent, Receipt, ReplayOptions, Retirement, Stream,
+  UpdateOptions,
 } from './models.js';
 import { followPages, keepFailure, Reader, replayPages } from './reader.js';
-import { type Endpoint, Operation, type Query } from './transport.js';
+import { type Endpoint, filterText, Operation, type Query } from './transport.js';
 
 interface StreamPage {
   streams: Stream[];
@@ -31,6 +32,12 @@ function eventList(events: Iterable<NewEvent>): NewEvent[] {
 
 function asSubmitted({ stream, record_key, kind, payload, occurred_at }: Event): NewEvent {
   return { stream, record_key, kind, payload, occurred_at };
+}
+
+async function collect<P>(reader: Reader<P>): Promise<Event<P>[]> {
+  const events: Event<P>[] = [];
+  for await (const event of reader) events.push(event);
+  return events;
 }
 
 /** A client for http://HOST, https://HOST or, in Node.js, unix:PATH. */
@@ -108,26 +115,44 @@ export class Client {
     source: string,
     stream: string,
     decide: (events: Event<P>[]) => NewEvent<P>[] | Promise<NewEvent<P>[]>,
-    options: Omit<AppendOptions, 'precondition'>,
+    options: UpdateOptions,
   ): Promise<Receipt | null> {
-    checkOptions('update', options, ['batchId', 'signal']);
+    checkOptions('update', options, ['batchId', 'recordKey', 'signal']);
     if ([source, stream].some((name) => !name || Array.isArray(name))) {
       throw new TypeError('update needs one source and one stream, as strings');
     }
     const { batchId, signal } = options;
+    // An undefined key is refused, because it is more likely a missing ID than a wish for the whole stream.
+    const recordKey = 'recordKey' in options ? filterText('recordKey', options.recordKey) : undefined;
+    const read = (range: ReplayOptions) => this.replay<P>({ source, stream, signal, ...range });
     const conflicts = this.#operation(signal);
     for (;;) {
-      const stored: Event<P>[] = [];
-      for await (const event of this.replay<P>({ source, stream, signal })) stored.push(event);
+      // The frontier is read first, so that it covers no change that `decide` has not seen.
+      const newest = recordKey ? await collect(read({ last: 1 })) : undefined;
+      let reader = read({ recordKey });
+      const stored = await collect(reader);
       const earlier = stored.filter((event) => event.batch_id === batchId);
       if (earlier.length > 0) return this.append(source, earlier.map(asSubmitted), { batchId, signal });
-      const precondition = { stream, expected_frontier: stored.at(-1)?.event_id ?? null };
+      const precondition = { stream, expected_frontier: (newest ?? stored).at(-1)?.event_id ?? null };
       const events = eventList(await decide(stored));
       if (events.length === 0) return null;
-      try {
-        return await this.append(source, events, { batchId, precondition, signal });
-      } catch (error) {
-        if (!(error instanceof FrontierConflict && await conflicts.backOff())) throw error;
+      if (recordKey && events.some((event) => filterText('record_key', event.record_key) !== recordKey)) {
+        throw new TypeError(`decide must return only events with the record key ${recordKey}`);
+      }
+      for (;;) {
+        try {
+          return await this.append(source, events, { batchId, precondition, signal });
+        } catch (error) {
+          if (!(error instanceof FrontierConflict)) throw error;
+          reader = read({ recordKey, after: reader.cursor });
+          if (recordKey && conflicts.msLeft() > 0 && (await collect(reader)).length === 0) {
+            precondition.expected_frontier = error.actual_frontier;
+          } else if (await conflicts.backOff()) {
+            break;
+          } else {
+            throw error;
+          }
+        }
       }
     }
   }

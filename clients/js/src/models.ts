@@ -71,6 +71,11 @@ export interface AppendOptions extends Abortable {
   precondition?: Precondition;
 }
 
+export interface UpdateOptions extends Omit<AppendOptions, 'precondition'> {
+  /** Loads only this record, and ignores changes to others. */
+  recordKey?: string;
+}
+
 export interface Filters {
   source?: string | string[];
   stream?: string | string[];
@@ -82,6 +87,10 @@ export interface Filters {
 
 export interface ReplayOptions extends Filters, Abortable {
   last?: number;
+  before?: string | null;
+  until?: string | Date;
+  /** Text in the payload's compact JSON, such as `"actor":"u7"`. */
+  contains?: string;
 }
 
 export interface FollowOptions extends Filters, Abortable {

@@ -37,7 +37,8 @@ export async function* replayPages<P>(
       if (trailer.type === 'error') throw new ReadFailed(trailer.message);
       end ??= trailer.snapshot_through_event_id;
       if (left === 0 || (trailer.next_after ?? '') >= (end ?? '')) {
-        yield { events: [], cursor: left === 0 ? after : end, caughtUp: true };
+        const keepsCursor = left === 0 || (after ?? '') > (end ?? '');
+        yield { events: [], cursor: keepsCursor ? after : end, caughtUp: true };
         return;
       }
       after = trailer.next_after;

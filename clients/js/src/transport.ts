@@ -61,7 +61,7 @@ function typeName(value: unknown): string {
 }
 
 /** Returns the text that an append would store. String() would accept anything, and match nothing. */
-function filterText(name: string, value: unknown): string {
+export function filterText(name: string, value: unknown): string {
   const json = (value as { toJSON?: () => unknown } | null)?.toJSON?.() ?? value;
   if (typeof json === 'string' || typeof json === 'bigint' || Number.isFinite(json)) return String(json);
   const hasOwnText = typeName(value) === 'Object' && String(value) !== '[object Object]'; // such as a database's ID
@@ -134,7 +134,7 @@ export class Operation {
     this.interrupt?.();
   }
 
-  private msLeft(): number {
+  msLeft(): number {
     this.started ??= performance.now();
     return this.started + this.deadlineMs - performance.now();
   }

@@ -13,6 +13,7 @@ from .transport import Endpoint, Operation, Query, format_time
 
 AnyOf = str | Sequence[str] | None
 Time = str | date | None
+WHOLE_STREAM: Any = object()  # not None, which is more likely a missing ID
 
 
 def filter_text(name: str, value: object) -> str:
@@ -83,9 +84,11 @@ class Client:
         return cast(Receipt, self._operation().call("/v1/events", {}, batch))
 
     def replay(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
-               since: Time = None, after: str | None = None, last: int | None = None) -> Reader:
+               since: Time = None, after: str | None = None, last: int | None = None, before: str | None = None,
+               until: Time = None, contains: str | None = None) -> Reader:
         """Iterates over the stored events that match."""
-        query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
+        query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after,
+                        before=before, until=until, contains=contains)
         operation = self._operation()
         return Reader(operation, partial(replay_pages, operation, {**query, "last": last}, {}), after)
 
@@ -119,23 +122,37 @@ class Client:
         return cast(Retirement, self._operation().call("/v1/sources/retire", {}, {"source": source}))
 
     def update(self, source: str, stream: str, decide: Callable[[list[Event]], Iterable[NewEvent]], *,
-               batch_id: str) -> Receipt | None:
+               batch_id: str, record_key: str = WHOLE_STREAM) -> Receipt | None:
         """Loads a stream and appends what `decide` returns. Repeats both if the stream has changed meanwhile.
 
+        With `record_key`, only that record is loaded, and only its changes count.
         Returns None if `decide` returns no events, and the original receipt if the stream already has the batch.
         """
         if not (isinstance(source, str) and isinstance(stream, str)):
             raise TypeError("update needs one source and one stream, as strings")
+        key = None if record_key is WHOLE_STREAM else filter_text("record_key", record_key)
+        read = partial(self.replay, source=source, stream=stream)
         conflicts = self._operation()
         while True:
-            stored = list(self.replay(source=source, stream=stream))
+            # The frontier is read first, so that it covers no change that `decide` has not seen.
+            newest = [] if key is None else list(read(last=1))
+            stored = list(reader := read(record_key=key))
             if earlier := [as_submitted(event) for event in stored if event["batch_id"] == batch_id]:
                 return self.append(source, earlier, batch_id=batch_id)
-            unchanged = Precondition(stream=stream, expected_frontier=stored[-1]["event_id"] if stored else None)
+            frontier = max((event["event_id"] for event in newest + stored[-1:]), default=None)
             if not (events := event_list(decide(stored))):
                 return None
-            try:
-                return self.append(source, events, batch_id=batch_id, precondition=unchanged)
-            except FrontierConflict:
-                if not conflicts.back_off():
-                    raise
+            if key is not None and any(event.get("record_key") != key for event in events):
+                raise ValueError(f"decide must return only events with the record key {key!r}")
+            while True:
+                try:
+                    return self.append(source, events, batch_id=batch_id,
+                                       precondition=Precondition(stream=stream, expected_frontier=frontier))
+                except FrontierConflict as conflict:
+                    may_resend = key is not None and conflicts.seconds_left() > 0
+                    if may_resend and not list(reader := read(record_key=key, after=reader.cursor)):
+                        frontier = conflict.actual_frontier
+                    elif conflicts.back_off():
+                        break
+                    else:
+                        raise

@@ -33,7 +33,8 @@ def replay_pages(operation: Operation, query: Query, bounds: Query) -> Pages:
                 raise ReadFailed(trailer["message"])
             bounds["end"] = end = end or trailer["snapshot_through_event_id"]
             if left == 0 or end is None or trailer["next_after"] >= end:
-                yield Page([], query["after"] if left == 0 else end, True)
+                keeps_cursor = left == 0 or (query["after"] or "") > (end or "")
+                yield Page([], query["after"] if keeps_cursor else end, True)
                 return
             query.update(after=trailer["next_after"], last=None)
 

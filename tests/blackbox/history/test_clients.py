@@ -199,6 +199,32 @@ def test_reads_resume_after_a_cut_and_after_silence(package, server, relay, star
     assert followed(2501) == ids(server)
 
 
+def test_bounds_and_searches_survive_a_lost_connection(package, server, relay):
+    server.append(batch("a", *map(event, range(2500))))
+    stored = ids(server)
+    for options, expected in [({"before": stored[2200], "until": "9000-01-01"}, stored[:2200]),
+                              ({"before": stored[1900], "last": 800, "contains": '"n":1'}, stored[1100:1900]),
+                              ({"until": "1971-01-01"}, [])]:
+        relay.faults = [5000]
+        assert package.run("replay", relay.url, **options) == expected
+
+
+def test_a_cursor_never_moves_back(package, relay):
+    """A server of 0.6.0 responds like this after damage."""
+    early, late = (f"018f000{n}-0000-7000-8000-000000000000" for n in (1, 2))
+    for end in early, None:
+        page = json.dumps({"type": "page", "next_after": late, "snapshot_through_event_id": end}) + "\n"
+        relay.faults = [response(200, "A: b", page.encode())]
+        assert package.run("cursor", relay.url, after=late) == [late]
+
+
+def test_concurrent_updates_of_records_lose_nothing(package, server, start):
+    for output in [start(package.command("count", server.url, key=key, batches=15)) for key in "aabb"]:
+        assert output(15) == ["committed"] * 15
+    for key in "ab":
+        assert [e["payload"] for e in replay_all(server, record_key=key)] == list(range(30))
+
+
 def test_a_python_reader_continues_after_an_error(install, server, relay):
     server.append(batch("a", *map(event, range(2500))))
     stored = ids(server)
@@ -256,6 +282,9 @@ def test_damage_is_an_error(package, server, command):
     with open(server.data / "journal/tail.ndjson", "r+b") as tail:
         tail.seek(tail.read().rindex(b"upserted"))
         tail.write(b"x")
+    assert package.run(command, server.url)[-1] == "ReadFailed"
+    server.stop()
+    server.start()
     assert package.run(command, server.url)[-1] == "ReadFailed"
 
 

@@ -17,28 +17,6 @@ TOP = pathlib.Path(__file__).resolve().parents[3]
 CONNECTOR = TOP / "examples" / "dpkg-history"
 TALLYMAN = os.environ.get("TALLYMAN", str(TOP / "build" / "tallyman"))
 
-STATUS = b"""Package: curl
-Status: install ok installed
-Priority: optional
-Section: web
-Installed-Size: 500
-Maintainer: A \xc3\x84 "quoted" \\ person <a@example.org>
-Architecture: amd64
-Version: 7.88.1-10
-Depends: libc6 (>= 2.34),
- libcurl4
-Description: command line tool
- Package: not a field
-Conffiles:
- /etc/curlrc 0123
-
-Package: plain
-Status: deinstall ok config-files
-Installed-Size: 007
-Version: 1
-Description: bad \xff byte
-"""
-
 
 class Machine:
     """The files of a machine that dpkg-history reads."""
@@ -46,16 +24,11 @@ class Machine:
     def __init__(self, root):
         self.root = root
         (root / "var/log").mkdir(parents=True)
-        (root / "var/lib/dpkg").mkdir(parents=True)
-        self.status(STATUS)
 
     def log(self, name, *lines, end=b"\n"):
         text = b"\n".join(line if isinstance(line, bytes) else line.encode() for line in lines) + end
         path = self.root / "var/log" / name
         path.write_bytes(gzip.compress(text) if name.endswith(".gz") else text)
-
-    def status(self, content):
-        (self.root / "var/lib/dpkg/status").write_bytes(content)
 
     def run(self, *options, zone="UTC"):
         return subprocess.run([CONNECTOR, "--root", self.root, *options], capture_output=True, timeout=HANG_SECONDS,
@@ -92,19 +65,6 @@ def test_each_kind_of_log_line(machine):
     assert log[3]["payload"]["version_before"] == "7.88.1-10"
     assert log[4]["payload"]["decision"] == "keep"
     assert log[6]["payload"] == {"line": "no time at all"}
-
-
-def test_status_stanzas(machine):
-    machine.log("dpkg.log", "2026-05-01 10:00:00 startup archives unpack")
-    packages = [e for e in machine.events() if e["stream"] == "packages"]
-    assert [e["record_key"] for e in packages] == ["curl:amd64", "plain"]
-    assert {e["kind"] for e in packages} == {"upserted"}
-    payload = packages[0]["payload"]
-    assert payload["package"] == "curl" and payload["installed_size"] == 500
-    assert payload["maintainer"] == 'A \u00c4 "quoted" \\ person <a@example.org>'
-    assert payload["summary"] == "command line tool"
-    assert packages[1]["payload"]["installed_size"] == "007"
-    assert packages[1]["payload"]["summary"] == "bad \ufffd byte"
 
 
 def test_strings_that_json_must_escape(machine):
@@ -156,10 +116,9 @@ def test_a_line_being_written_waits(machine):
 def test_what_cannot_be_read_is_said_and_the_rest_is_sent(machine):
     machine.log("dpkg.log", "2026-05-01 10:00:00 startup archives unpack")
     (machine.root / "var/log/dpkg.log.1.gz").write_bytes(b"no gzip at all")
-    (machine.root / "var/lib/dpkg/status").unlink()
     run = machine.run("--print")
     assert run.returncode == 1
-    assert b"dpkg.log.1.gz" in run.stderr and b"status" in run.stderr
+    assert b"dpkg.log.1.gz" in run.stderr
     assert run.stdout.count(b"\n") == 1
 
 
@@ -191,9 +150,8 @@ def test_run_again_everything_is_a_duplicate_with_its_first_receipt(machine, ser
     machine.log("dpkg.log", "2026-05-02 10:00:00 startup archives unpack")
     options = ["--data", served, "--json", "--batch-events", "10"]
     first = receipts(machine.run(*options))
-    assert [r["batch_id"] for r in first[:4]] == [
+    assert [r["batch_id"] for r in first] == [
         "dpkg-log-2026-05-01@0", "dpkg-log-2026-05-01@10", "dpkg-log-2026-05-01@20", "dpkg-log-2026-05-02@0"]
-    assert first[4]["batch_id"].startswith("dpkg-status-") and len(first) == 5
     assert {r["status"] for r in first} == {"committed"}
     again = receipts(machine.run(*options))
     assert {r["status"] for r in again} == {"duplicate"}
@@ -205,21 +163,18 @@ def test_only_what_is_new_is_added_though_the_log_has_grown_and_rotated(machine,
     options = ["--data", served, "--json", "--batch-events", "20"]
     machine.log("dpkg.log", *lines[:25])
     first = receipts(machine.run(*options))
-    # The same day goes on in a new file, and a package has changed.
+    # The same day goes on in a new file.
     machine.log("dpkg.log.1", *lines[:30])
     machine.log("dpkg.log", *lines[30:])
-    machine.status(STATUS.replace(b"7.88.1-10", b"7.88.1-11"))
     second = receipts(machine.run(*options))
     day = [r for r in second if r["batch_id"].startswith("dpkg-log-2026-05-01@")]
     old = [r for r in day if r["status"] == "duplicate"]
     assert list(map(without_status, old)) == [without_status(r) for r in first if "log" in r["batch_id"]]
     assert sum(r["events"] for r in day) == 50
-    assert [r["status"] for r in second if "status" in r["batch_id"]] == ["committed"]
     replay = subprocess.run([TALLYMAN, "replay", "--data", served], capture_output=True, timeout=HANG_SECONDS)
     events = [json.loads(line) for line in replay.stdout.splitlines()]
     keys = [e["record_key"] for e in events if e.get("stream") == "log"]
     assert keys == [f"p{i}:all" for i in range(50)]
-    assert len([e for e in events if e.get("stream") == "packages"]) == 4
 
 
 def test_the_oldest_day_may_have_lost_its_beginning(machine, served):
