@@ -202,6 +202,39 @@ bool auth_allows(struct store *store, const struct caller *caller, const struct 
     return auth_check_project(&copy, project, scopes, NULL) == 0;
 }
 
+struct slice auth_sources(struct store *store, const struct caller *caller)
+{
+    if (caller->kind == CALLER_SOCKET) {
+        return (struct slice){0};
+    }
+    const struct key *key = control_key_by_id(store_control(store), caller->project, caller->id);
+    if (key == NULL) {
+        return SLICE("");
+    }
+    return key->sources != NULL ? slice_cstr(key->sources) : (struct slice){0};
+}
+
+/* A key's limit also applies where no credential is needed, so that a test on loopback behaves like
+ * production. The history token and access tokens have no limit. */
+int auth_request_sources(struct store *store, const struct http_request *req, struct slice *out,
+                         struct err *e)
+{
+    struct caller caller;
+    struct slice token;
+    bool has_key = http_bearer(req, &token) && slice_starts(token, SLICE("tms_"));
+
+    *out = (struct slice){0};
+    if (!has_key && !session_is_presented(req)) {
+        return 0;
+    }
+    int r = auth_caller(store, req, &caller, e);
+    if (r != 0) {
+        return http_needs_credential(req) ? r : 0;
+    }
+    *out = auth_sources(store, &caller);
+    return 0;
+}
+
 static unsigned route_scope(const struct http_request *req, enum http_auth auth)
 {
     bool reads = (http_method(req) & (HTTP_GET | HTTP_HEAD)) != 0;

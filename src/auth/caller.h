@@ -57,6 +57,12 @@ int auth_check_project(const struct caller *caller, const struct project *projec
 /* Requires one of the scopes. Returns 0, ERR_FORBIDDEN, or ERR_INSUFFICIENT_SCOPE if it is granted
  * but the access token lacks it. */
 int auth_check_scopes(const struct caller *caller, unsigned scopes, struct err *e) MUST_CHECK;
+/* The sources of the history that the caller is limited to, separated by spaces. The ptr is NULL
+ * for all. Valid until the event loop's next iteration. */
+struct slice auth_sources(struct store *store, const struct caller *caller);
+/* The same for an admitted request to the history. Fails if its credential is no longer valid. */
+int auth_request_sources(struct store *store, const struct http_request *req, struct slice *out,
+                         struct err *e) MUST_CHECK;
 /* The callbacks http_config.authorize and .explain. ctx is a `struct store **`. */
 bool auth_opens_route(void *ctx, const struct http_request *req, enum http_auth auth);
 void auth_explain_refusal(void *ctx, struct http_request *req, enum http_auth auth, struct err *e);

@@ -231,6 +231,8 @@ void http_set_user(struct http_request *req, void *user);
 void *http_user(const struct http_request *req);
 /* True if the credential that http_config.authorize admitted no longer opens the route. */
 bool http_is_revoked(const struct http_request *req);
+/* True if the request was admitted only because of such a credential. */
+bool http_needs_credential(const struct http_request *req);
 bool http_answered(const struct http_request *req);
 /* Takes n more bytes of the body budget for this request, given back when it is answered. false:
  * not to be had now. */

@@ -170,6 +170,11 @@ bool http_is_revoked(const struct http_request *req)
     return req->revocable && !is_authorized(req, req->route->auth);
 }
 
+bool http_needs_credential(const struct http_request *req)
+{
+    return req->revocable;
+}
+
 /* What a path has. */
 struct found {
     const struct http_route *of_path;   /* the first route of the path */

@@ -55,6 +55,10 @@ struct source {
 };
 extern const struct source events_source, history_source, artifacts_source;
 
+/* The sources of the history that a webhook is limited to, as in history/journal/sources.h. */
+int history_source_limit(const struct pipeline *p, struct arena *arena, struct slice *out,
+                         struct err *e) MUST_CHECK;
+
 /* NULL if there is none. */
 const struct source *source_find(const char *name);
 /* Orders two positions of one source, like strcmp. */

@@ -337,9 +337,10 @@ static uint32_t followers_max(const struct config *c)
 }
 
 static struct history *serve_new_history(const struct config *c, struct journal *journal,
-                                         const struct ed25519_key *key)
+                                         const struct ed25519_key *key, struct store **store)
 {
-    struct history_options ho = {.replay_default_limit = (uint32_t)c->replay_default_limit,
+    struct history_options ho = {.store = store,
+                                 .replay_default_limit = (uint32_t)c->replay_default_limit,
                                  .replay_max_limit = (uint32_t)c->replay_max_limit,
                                  .replays_max = REPLAYS_MAX,
                                  .head_key = key,
@@ -352,7 +353,7 @@ static struct history *serve_new_history(const struct config *c, struct journal 
 static int make_doors(struct serve *sv, const struct config *c, struct err *e)
 {
     fill_manage(sv, c);
-    sv->history = serve_new_history(c, sv->journal, sv->head.key);
+    sv->history = serve_new_history(c, sv->journal, sv->head.key, &sv->store);
     sv->manage.history = sv->history;
     sv->capture = capture_new(sv->store, &sv->capture_options, on_committed, sv);
     if (sv->history == NULL || sv->capture == NULL) {

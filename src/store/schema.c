@@ -133,6 +133,9 @@ static const char removal_bounds[] =
     SCHEMA_SUPPRESSION_BOUNDS SCHEMA_DELIVERED_COPIES SCHEMA_RETENTION_BOUNDS;
 static const char kept_reports[] = SCHEMA_SAVED_REPORTS SCHEMA_PAGE_GROUPS;
 
+/* The sources of the history that a key is limited to, separated by spaces; NULL for all. */
+static const char key_sources[] = "ALTER TABLE keys ADD COLUMN sources TEXT;";
+
 static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   version_2,
                                                   version_3,
@@ -163,7 +166,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_DELIVERED,
                                                   removal_bounds,
                                                   kept_reports,
-                                                  SCHEMA_CONSOLE_SESSIONS};
+                                                  SCHEMA_CONSOLE_SESSIONS,
+                                                  key_sources};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

@@ -7,11 +7,15 @@
 #include "api/api.h"
 
 #include "base/ensure.h"
+#include "history/ingest/parse.h"
+#include "history/journal/lifecycle.h"
+#include "history/journal/sources.h"
 #include "os/os.h"
 
 struct new_key {
     enum key_kind kind;
     unsigned scopes;
+    struct slice sources; /* as in sources.h */
     int64_t id;
     char token[KEY_TEXT_MAX + 1];
 };
@@ -28,6 +32,9 @@ static void put_key(struct buf *b, const struct key *k, const char *token)
     jw_time(b, "revoked_at", k->revoked_ms);
     if (token != NULL) {
         jw_cstr(b, "token", token);
+    }
+    if (k->sources != NULL) {
+        jw_words(b, "sources", k->sources);
     }
 }
 
@@ -73,6 +80,42 @@ static int check_grantable(const struct caller *caller, unsigned scopes, struct 
     return 0;
 }
 
+static int prepare_sources(struct call *call, struct err *e)
+{
+    const struct input *sources = call_input(call, "sources");
+    struct new_key *key = call->state;
+    struct buf *list = &call->scratch;
+
+    if (!sources->given) {
+        return 0;
+    }
+    if ((key->scopes & (SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE)) == 0 ||
+        (key->scopes & SCOPE_INSTANCE_ADMIN) != 0) {
+        return err_set(
+            e, ERR_INVALID_KEY,
+            "sources needs the scope history:read or history:write, without instance:admin");
+    }
+    if (sources->number == 0) {
+        return err_set(e, ERR_INVALID_KEY, "sources is empty; omit it to allow all sources");
+    }
+    struct json_iter it = json_iter_array(sources->text);
+    for (struct slice name; json_next_element(&it, &name);) {
+        if (call_unescape(call, name, &name, e) != 0) {
+            return e->code;
+        }
+        if (!parse_valid_name(name) || slice_eq(name, SLICE(LIFECYCLE_SYSTEM))) {
+            return err_set(
+                e, ERR_INVALID_KEY,
+                "sources takes exact source names of a-z, 0-9, _, . and -, except system");
+        }
+        buf_printf(list, "%s%.*s", list->len > 0 ? " " : "", (int)name.len, name.ptr);
+    }
+    key->sources =
+        (struct slice){list->failed ? NULL : arena_copy(call->arena, buf_slice(list)), list->len};
+    buf_clear(list);
+    return key->sources.ptr != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the key");
+}
+
 static int prepare_service_key(struct call *call, struct err *e)
 {
     const struct input *scopes = call_input(call, "scopes");
@@ -86,8 +129,11 @@ static int prepare_service_key(struct call *call, struct err *e)
             return e->code;
         }
     }
-    return key->scopes == 0 ? err_set(e, ERR_INVALID_KEY, "a service key needs scopes")
-                            : check_grantable(call->caller, key->scopes, e);
+    if (key->scopes == 0) {
+        return err_set(e, ERR_INVALID_KEY, "a service key needs scopes");
+    }
+    int r = check_grantable(call->caller, key->scopes, e);
+    return r != 0 ? r : prepare_sources(call, e);
 }
 
 static int prepare_key(struct call *call, struct err *e)
@@ -108,7 +154,7 @@ static int prepare_key(struct call *call, struct err *e)
     if (key->kind != KEY_CAPTURE && !call_input(call, "name")->given) {
         return err_set(e, ERR_INVALID_KEY, "name is missing");
     }
-    return key->kind == KEY_SERVICE ? prepare_service_key(call, e) : 0;
+    return key->kind == KEY_SERVICE ? prepare_service_key(call, e) : prepare_sources(call, e);
 }
 
 static int create_key(struct call *call, struct err *e)
@@ -116,9 +162,13 @@ static int create_key(struct call *call, struct err *e)
     const struct input *name = call_input(call, "name");
     struct new_key *key = call->state;
 
-    return control_create_key(call->m->store, call->project, key->kind,
-                              name->given ? name->text : SLICE("default"), key->scopes,
-                              (int64_t)os_clock_real_ms(), &key->id, key->token, e);
+    int r = control_create_key(call->m->store, call->project, key->kind,
+                               name->given ? name->text : SLICE("default"), key->scopes,
+                               (int64_t)os_clock_real_ms(), &key->id, key->token, e);
+    if (r == 0 && key->sources.ptr != NULL) {
+        r = control_limit_key(call->m->store, key->id, key->sources, e);
+    }
+    return r;
 }
 
 static int create_or_adopt_key(struct call *call, struct err *e)
@@ -167,7 +217,11 @@ static const char *const kinds[] = {"capture", "segment", "service", NULL}; /* a
         FIELD(TEXTS, "scopes", "The rights of a service key"),                                   \
         FIELD(TIME, "created_at", "When it was created", .column = "CREATED"),                   \
         FIELD(TIME, "revoked_at", "When it was revoked", .nullable = true, .column = "REVOKED"), \
-        FIELD(TEXT, "token", "A service key's token is shown only once", .optional = true)
+        FIELD(TEXT, "token", "A service key's token is shown only once", .optional = true),      \
+        FIELD(TEXTS, "sources", "The history sources that it is limited to", .optional = true)
+#define SOURCES_FIELD                                                                    \
+    FIELD(TEXTS, "sources", "Limit the history scopes to these sources; all by default", \
+          .optional = true, .words = true, .max = SOURCES_MAX)
 
 const struct field manage_key_fields[] = {KEY_FIELDS, {0}};
 static const struct field list_input[] = {OPTIONAL_PAGE_FIELDS(ID, "keys"), {0}};
@@ -182,6 +236,7 @@ static const struct field create_input[] = {
     FIELD(TEXTS, "scopes", "The rights of a service key, such as query:read", .optional = true,
           .words = true),
     FIELD(TEXT, "token", "An existing public key to adopt; needs projects:admin", .optional = true),
+    SOURCES_FIELD,
     {0}};
 
 static const struct field create_instance_input[] = {
@@ -189,6 +244,7 @@ static const struct field create_instance_input[] = {
     FIELD(TEXTS, "scopes",
           "instance:admin (the default), history:read, history:write or metrics:read",
           .optional = true, .words = true),
+    SOURCES_FIELD,
     {0}};
 
 static const struct field create_output[] = {

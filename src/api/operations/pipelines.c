@@ -58,7 +58,9 @@ int pipeline_call_read(struct call *call, struct err *e)
 int pipeline_call_edit(struct call *call, struct err *e)
 {
     ((struct pipeline_call *)call->state)->db = store_db(call->m->store);
-    return find(call, e);
+    int r = find(call, e);
+
+    return r != 0 ? r : webhook_check_sources(call, e);
 }
 
 int pipeline_call_load_key(struct call *call, struct err *e)
@@ -375,22 +377,24 @@ static const struct field pipeline[] = {
     FIELD(INT, "dead_letters", "Webhook: items that the receiver refused", .optional = true),
     FIELD(OBJECT, "replay", "Webhook: after and through of a running replay", .optional = true),
     FIELD(TEXT, "secret", "Webhook: the signing secret, shown only at creation", .optional = true),
+    FIELD(TEXTS, "sources", "Webhook: the history sources that it is limited to", .optional = true),
     {0}};
 
-#define CHANGEABLE_FIELDS                                                                       \
-    FIELD(TEXT, "name", "A name to show in lists", .optional = true, .nullable = true,          \
-          .max = 100),                                                                          \
-        FIELD(TEXTS, "names", "Webhook: only these event names or history streams; [] for all", \
-              .optional = true, .max = 100),                                                    \
-        FIELD(OBJECT, "headers", "Webhook: request headers, as a JSON object; {} for none",     \
-              .optional = true, .secret = true),                                                \
-        EXPORT_FIELD(TEXT, "access_key_id", "the access key"),                                  \
-        EXPORT_FIELD(TEXT, "secret_access_key", "its secret", .secret = true),                  \
-        EXPORT_FIELD(TEXT, "session_token", "the token of temporary keys", .secret = true),     \
-        FIELD(TEXT, "url", "Webhook: the receiver's URL", .optional = true, .secret = true,     \
-              .max = 2048),                                                                     \
-        FIELD(INT, "batch_max",                                                                 \
-              "Webhook: maximum items per request; initially 1, without batches",               \
+#define CHANGEABLE_FIELDS                                                                   \
+    FIELD(TEXT, "name", "A name to show in lists", .optional = true, .nullable = true,      \
+          .max = 100),                                                                      \
+        FIELD(TEXTS, "names",                                                               \
+              "Webhook: only these event names, streams or SOURCE/STREAM; [] for all",      \
+              .optional = true, .max = 100),                                                \
+        FIELD(OBJECT, "headers", "Webhook: request headers, as a JSON object; {} for none", \
+              .optional = true, .secret = true),                                            \
+        EXPORT_FIELD(TEXT, "access_key_id", "the access key"),                              \
+        EXPORT_FIELD(TEXT, "secret_access_key", "its secret", .secret = true),              \
+        EXPORT_FIELD(TEXT, "session_token", "the token of temporary keys", .secret = true), \
+        FIELD(TEXT, "url", "Webhook: the receiver's URL", .optional = true, .secret = true, \
+              .max = 2048),                                                                 \
+        FIELD(INT, "batch_max",                                                             \
+              "Webhook: maximum items per request; initially 1, without batches",           \
               .optional = true, .min = 1, .max = 1000)
 
 static const char *const sources[] = {"events", "history", "artifacts", NULL};

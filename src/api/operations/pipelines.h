@@ -36,6 +36,8 @@ operation_fn pipeline_call_wake;     /* a reply phase */
 operation_fn pipeline_call_read, pipeline_call_edit;
 /* Requires the source's scope, makes the caller the creator, and saves the row. */
 operation_fn pipeline_call_take_over;
+/* Refuses a key for some sources of the history if the row's webhook has others. */
+operation_fn webhook_check_sources;
 /* Makes call->scratch, a JSON object, the row's settings. */
 operation_fn pipeline_call_keep_settings;
 

@@ -2,12 +2,65 @@
 #include "api/operations/pipelines.h"
 
 #include "base/base64.h"
+#include "base/text.h"
+#include "history/journal/sources.h"
 #include "http/head.h"
 #include "os/os.h"
 #include "pipeline/webhook.h"
 
 #define ROTATION_OVERLAP_MS (INT64_C(24) * 3600000)
 #define HEADERS_MAX         16
+
+/* ---- sources of the history ---- */
+
+int webhook_check_sources(struct call *call, struct err *e)
+{
+    const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
+    struct slice allowed = auth_sources(call->m->store, call->caller), sent;
+
+    if (allowed.ptr == NULL || source_find(p->source) != &history_source) {
+        return 0;
+    }
+    int r = history_source_limit(p, call->arena, &sent, e);
+    bool within = sent.ptr != NULL;
+    while (within && sent.len > 0) {
+        within = sources_include(allowed, text_take_until(&sent, ' '));
+    }
+    if (r == 0 && !within) {
+        r = err_set(e, ERR_FORBIDDEN, "this webhook has sources that this key cannot access");
+    }
+    return r;
+}
+
+/* A new webhook gets its creator's sources, and keeps them whoever changes it. */
+static void put_sources(struct call *call, bool is_new)
+{
+    const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
+    struct slice allowed = auth_sources(call->m->store, call->caller), stored;
+
+    if (is_new && allowed.ptr != NULL && source_find(p->source) == &history_source) {
+        jw_words(&call->scratch, "sources", allowed.ptr);
+    } else if (json_member(slice_cstr(p->settings), SLICE("sources"), &stored)) {
+        jw_raw(&call->scratch, "sources", stored);
+    }
+}
+
+/* A name with another source would silently match nothing. */
+static int check_names(struct call *call, struct err *e)
+{
+    const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
+    struct json_iter it = json_iter_array(call_input(call, "names")->text);
+    struct slice limit;
+    int r = history_source_limit(p, call->arena, &limit, e);
+
+    for (struct slice name; r == 0 && json_next_element(&it, &name);) {
+        r = call_unescape(call, name, &name, e);
+        if (r == 0 && text_has(name, "/")) {
+            r = sources_check_read(limit, text_take_until(&name, '/'), e);
+        }
+    }
+    return r;
+}
 
 /* ---- settings ---- */
 
@@ -132,7 +185,7 @@ static void put_setting(struct call *call, const char *name, const struct input 
     jw_raw(&call->scratch, name, value);
 }
 
-static int store_settings(struct call *call, struct err *e)
+static int store_settings(struct call *call, bool is_new, struct err *e)
 {
     const struct input *names = call_input(call, "names");
     int r = 0;
@@ -142,6 +195,7 @@ static int store_settings(struct call *call, struct err *e)
         return err_set(e, ERR_INVALID_REQUEST, "names does not apply to the source artifacts");
     }
     jw_object(&call->scratch, NULL);
+    put_sources(call, is_new); /* first, so that settings with readable names have them */
     if (call_input(call, "url")->given) {
         r = store_url(call, e);
     } else {
@@ -155,7 +209,8 @@ static int store_settings(struct call *call, struct err *e)
         put_setting(call, "header_names", NULL, "[]");
     }
     jw_end_object(&call->scratch);
-    return r != 0 ? r : pipeline_call_keep_settings(call, e);
+    r = r != 0 ? r : pipeline_call_keep_settings(call, e);
+    return r != 0 || !names->given ? r : check_names(call, e);
 }
 
 static int issue_secret(struct call *call, struct err *e)
@@ -202,7 +257,7 @@ static int create_webhook(struct call *call, struct err *e)
     /* Events are held from this transaction on, so their cursor must not be older. */
     int r = source_find(c->row.source) == &events_source ? find_start(call, e) : 0;
     c->row.cursor = c->start;
-    r = r != 0 ? r : store_settings(call, e);
+    r = r != 0 ? r : store_settings(call, true, e);
     r = r != 0 ? r : issue_secret(call, e);
     return r != 0 ? r : activate(call, e);
 }
@@ -210,7 +265,7 @@ static int create_webhook(struct call *call, struct err *e)
 static int update_webhook(struct call *call, struct err *e)
 {
     struct pipeline_call *c = call->state;
-    int r = store_settings(call, e);
+    int r = store_settings(call, false, e);
 
     return r != 0 ? r : webhook_forget_failures(c->db, c->row.id, e);
 }

@@ -1,5 +1,5 @@
 // A project's keys and shared links: list, create and revoke.
-import { api, post, projectPath } from './api.js';
+import { api, can, post, projectPath } from './api.js';
 import {
   badge,
   button,
@@ -13,7 +13,7 @@ import {
   time,
 } from './components.js';
 import { ask, showDetails } from './dialog.js';
-import { h } from './dom.js';
+import { div, h } from './dom.js';
 import { pageOf, pagedTable } from './live.js';
 
 /** @type {Record<string, string>} */
@@ -36,16 +36,30 @@ const SCOPES = {
   'project:manage': 'Manage keys and settings',
 };
 
+const HISTORY_SCOPES = {
+  'history:read': 'Read the history',
+  'history:write': 'Append to the history, and retire sources',
+};
+
 const ANALYST_SCOPES = ['events:read', 'query:read', 'reports:write', 'deliveries:read'];
 
 /** @param {string} path */
 function createKey(path) {
+  const sources = h(
+    'div',
+    { hidden: true },
+    textField('History sources (empty for all)', 'sources', { placeholder: 'crm, billing' }),
+  );
+  function showSources() {
+    sources.hidden = scopes.hidden || !scopes.querySelector('[value^="history:"]:checked');
+  }
   const scopes = h(
     'fieldset',
-    {},
+    { onchange: showSources },
     h('legend', {}, 'Scopes'),
-    Object.entries(SCOPES).map(([value, text]) =>
-      h('label', {}, h('input', { type: 'checkbox', name: 'scope', value }), text, code(value)),
+    Object.entries({ ...SCOPES, ...(can('instance:admin') && HISTORY_SCOPES) }).map(
+      ([value, text]) =>
+        h('label', {}, h('input', { type: 'checkbox', name: 'scope', value }), text, code(value)),
     ),
   );
   const analystNote = h(
@@ -59,16 +73,19 @@ function createKey(path) {
   const kind = select(Object.entries(KINDS), 'service', (value) => {
     scopes.hidden = value !== 'service';
     analystNote.hidden = value !== 'analyst';
+    showSources();
   });
   /** @param {FormData} data */
   async function action(data) {
     const analyst = kind.value === 'analyst';
     const secret = analyst || kind.value === 'service';
     const chosen = analyst ? ANALYST_SCOPES : data.getAll('scope');
+    const names = sources.hidden ? '' : String(data.get('sources')).trim();
     const { token } = await post(path, {
       kind: secret ? 'service' : kind.value,
       name: data.get('name'),
       scopes: secret ? chosen : undefined,
+      sources: names ? names.split(/[\s,]+/).filter(Boolean) : undefined,
     });
     showDetails('Key created', [
       secret && h('p', {}, 'Copy it now. It is not shown again.'),
@@ -82,6 +99,7 @@ function createKey(path) {
     field('Name', h('input', { name: 'name', required: true, autocapitalize: 'off' })),
     field('Kind', kind),
     scopes,
+    sources,
     analystNote,
   );
 }
@@ -96,6 +114,11 @@ function kindLabel(key) {
     key.scopes.toSorted().join() === ANALYST_SCOPES.toSorted().join() ? 'analyst' : key.kind
   ];
 }
+
+/** @param {import('./api.js').Json} key */
+const sourcesNote = ({ scopes, sources }) =>
+  Object.keys(HISTORY_SCOPES).some((scope) => scopes.includes(scope)) &&
+  div('muted', sources ? `Sources: ${sources.join(', ')}` : 'All sources');
 
 /** @param {string} project */
 export function createLink(project) {
@@ -151,7 +174,7 @@ export function keysTab(signal, { id }) {
       columns: [
         ['Name', (key) => key.name],
         ['Kind', kindLabel],
-        ['Token or scopes', (key) => code(key.token ?? key.scopes.join(', '))],
+        ['Token or scopes', (key) => [code(key.token ?? key.scopes.join(', ')), sourcesNote(key)]],
         ['Created', (key) => time(key.created_at)],
         [
           'Actions',

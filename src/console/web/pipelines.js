@@ -203,6 +203,7 @@ function details(signal, project, path) {
             facts({
               ID: code(pipeline.id),
               Destination: pipeline.name && destination(pipeline),
+              Sources: pipeline.source === 'history' && (pipeline.sources?.join(', ') ?? 'All'),
               Filter: pipeline.names?.join(', ') || null,
               Headers: pipeline.header_names?.join(', ') || null,
               Replay:

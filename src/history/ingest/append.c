@@ -326,10 +326,27 @@ bool history_try_stage(struct history *h, struct http_request *req, const struct
     return true;
 }
 
+/* A lineage conflict describes the predecessor, so the key needs that source too. */
+static int check_sources(const struct history *h, struct http_request *req,
+                         const struct journal_batch *b, struct slice retired, struct err *e)
+{
+    struct slice allowed;
+    int r = history_allowed_sources(h, req, http_arena(req), &allowed, e);
+
+    r = r != 0 ? r : sources_check(allowed, line_inner(b != NULL ? b->source : retired), e);
+    if (r == 0 && b != NULL && b->predecessor.ptr != NULL) {
+        r = sources_check(allowed, line_inner(b->predecessor), e);
+    }
+    return r;
+}
+
 void history_stage(struct history *h, struct http_request *req, const struct journal_batch *b,
                    struct slice retired)
 {
-    if (h->cluster.node != NULL) {
+    struct err e;
+    if (check_sources(h, req, b, retired, &e) != 0) {
+        history_answer_err(req, &e);
+    } else if (h->cluster.node != NULL) {
         replicate_write(h, req, b, retired);
     } else if (!history_try_stage(h, req, b, retired)) {
         history_commit(h);

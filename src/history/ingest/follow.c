@@ -267,13 +267,14 @@ static void move_text(struct slice *s, char **to)
 /* The filter in memory of its own, for as long as the follower lives. */
 static bool keep_filter(struct follower *f, const struct journal_filter *from)
 {
+    ensure(from->allowed.ptr == NULL || filter_has_values(from));
     f->filter = *from;
     f->filtered = filter_has_values(from) || from->since_ms != 0;
     if (!filter_has_values(from)) {
         return true;
     }
-    f->filter_text =
-        malloc(from->source.len + from->stream.len + from->record_key.len + from->kind.len);
+    f->filter_text = malloc(from->source.len + from->stream.len + from->record_key.len +
+                            from->kind.len + from->allowed.len);
     if (f->filter_text == NULL) {
         return false;
     }
@@ -282,6 +283,7 @@ static bool keep_filter(struct follower *f, const struct journal_filter *from)
     move_text(&f->filter.stream, &to);
     move_text(&f->filter.record_key, &to);
     move_text(&f->filter.kind, &to);
+    move_text(&f->filter.allowed, &to);
     return true;
 }
 

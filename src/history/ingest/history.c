@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 
+#include "auth/caller.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/text.h"
@@ -176,6 +177,18 @@ void history_report_cursor(struct journal *j, struct http_request *req, const st
     if (!now.empty && !padded && id.tag == event_id_split(&now.last_id).tag) {
         http_add_header(req, "Tallyman-Rolled-Back", SLICE("true"));
     }
+}
+
+int history_allowed_sources(const struct history *h, const struct http_request *req,
+                            struct arena *arena, struct slice *out, struct err *e)
+{
+    int r = auth_request_sources(*h->options.store, req, out, e);
+
+    if (r != 0 || out->ptr == NULL) {
+        return r;
+    }
+    out->ptr = arena_copy(arena, *out);
+    return out->ptr != NULL ? 0 : err_set(e, ERR_OVERLOADED, "out of memory for the key's sources");
 }
 
 void history_answer_err(struct http_request *req, const struct err *e)

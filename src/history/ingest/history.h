@@ -24,6 +24,7 @@ struct ed25519_key;
 struct history;
 struct journal_span;
 struct node;
+struct store;
 
 /* What the group commit needs from a cluster's node; cluster/node.h describes each function. */
 struct history_replication {
@@ -34,6 +35,7 @@ struct history_replication {
 };
 
 struct history_options {
+    struct store **store; /* has the keys; points to NULL while it is not open */
     uint32_t replay_default_limit, replay_max_limit;
     uint32_t replays_max; /* reads under way, above HISTORY_READS_KEPT; more are answered 429 */
     const struct ed25519_key *head_key; /* borrowed; NULL: heads are not signed */

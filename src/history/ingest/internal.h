@@ -154,6 +154,9 @@ void history_report_cursor(struct journal *j, struct http_request *req, const st
 /* proofs.c */
 http_fn history_checkpoint_request, history_proof_request, history_consistency_request;
 
+/* Copies the limit of the request's key (sources.h) into the arena. */
+int history_allowed_sources(const struct history *h, const struct http_request *req,
+                            struct arena *arena, struct slice *out, struct err *e) MUST_CHECK;
 /* Answers with the code and text of e; paths and internals of codes that are not the client's fault
  * stay out. */
 void history_answer_err(struct http_request *req, const struct err *e);

@@ -5,6 +5,7 @@
 #include "base/text.h"
 #include "base/timefmt.h"
 #include "history/ingest/internal.h"
+#include "history/journal/lifecycle.h"
 #include "json/write.h"
 
 #define VALUES_MAX         32 /* of one filter; the event loop compares them for each follower */
@@ -24,11 +25,11 @@ int history_unknown_parameter(struct slice name, struct err *e)
 }
 
 /* X(name, bit) */
-#define REPLAY_PARAMS(X)                                                                  \
-    X(source)                                                                             \
-    X(stream)                                                                             \
-    X(record_key) X(kind) X(after) X(limit) X(follow) X(last) X(since) X(before) X(until) \
-        X(contains)
+#define REPLAY_PARAMS(X) \
+    X(source)            \
+    X(stream)            \
+    X(record_key)        \
+    X(kind) X(after) X(limit) X(follow) X(last) X(since) X(before) X(until) X(contains)
 
 enum replay_param {
 #define X(name) PARAM_##name,
@@ -69,6 +70,28 @@ static int set_filter(struct history_params *p, struct slice *list, struct slice
                        VALUES_MAX);
     }
     return list->ptr == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a filter") : 0;
+}
+
+static int set_source(struct history_params *p, struct slice value, struct err *e)
+{
+    int r = sources_check_read(p->filter.allowed, value, e);
+    return r != 0 ? r : set_filter(p, &p->filter.source, value, e);
+}
+
+/* Makes a limited key's sources the filter, so that the index skips the others. */
+static int select_allowed_sources(struct history_params *p, struct err *e)
+{
+    struct buf b = {0};
+    for (struct slice rest = p->filter.allowed; rest.len > 0;) {
+        json_put_string(&b, text_take_until(&rest, ' '));
+        buf_put_char(&b, '\n');
+    }
+    json_put_string(&b, SLICE(LIFECYCLE_SYSTEM));
+    p->filter.source =
+        (struct slice){b.failed ? NULL : arena_copy(&p->arena, buf_slice(&b)), b.len};
+    buf_free(&b);
+    return p->filter.source.ptr == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a filter")
+                                        : 0;
 }
 
 /* Removes "Z" or an offset such as "+01:00" from the end of a time. */
@@ -142,7 +165,7 @@ static int set_param(const struct history *h, struct history_params *p, enum rep
 {
     switch (which) {
     case PARAM_source:
-        return set_filter(p, &p->filter.source, v, e);
+        return set_source(p, v, e);
     case PARAM_stream:
         return set_filter(p, &p->filter.stream, v, e);
     case PARAM_kind:
@@ -221,7 +244,11 @@ int history_params_read(const struct history *h, struct http_request *req, struc
 {
     unsigned seen = 0;
     p->limit = h->options.replay_default_limit;
-    int r = read_all(h, req, p, &seen, e);
+    int r = history_allowed_sources(h, req, &p->arena, &p->filter.allowed, e);
+    r = r != 0 ? r : read_all(h, req, p, &seen, e);
+    if (r == 0 && p->filter.allowed.ptr != NULL && p->filter.source.ptr == NULL) {
+        r = select_allowed_sources(p, e);
+    }
     if (r != 0) {
         return r;
     }

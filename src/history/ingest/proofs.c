@@ -14,6 +14,7 @@ struct job {
     const struct ed25519_key *key;
     struct log_proof proof;
     struct uuid event;
+    struct slice allowed; /* the key's sources, for an event's proof */
     bool has_size, has_old, json;
     struct buf text, body;
     struct err e;
@@ -72,6 +73,20 @@ static int put_json(struct job *job, struct err *e)
     return 0;
 }
 
+static int check_source(const struct job *job, struct err *e)
+{
+    struct journal_reader *reader;
+    struct line l;
+    int r = journal_reader_open_at(job->h->journal, &job->event, &reader, &l, e);
+
+    if (r != 0) {
+        return r;
+    }
+    bool shown = sources_show(job->allowed, line_inner(l.source), line_inner(l.stream));
+    journal_reader_close(reader);
+    return shown ? 0 : err_set(e, ERR_FORBIDDEN, "the event is not in this key's sources");
+}
+
 static int prove(struct job *job, struct err *e)
 {
     struct log_proof *p = &job->proof;
@@ -81,6 +96,9 @@ static int prove(struct job *job, struct err *e)
                                      .event = p->kind == PROOF_INCLUSION ? &job->event : NULL,
                                      .old = p->position};
 
+    if (r == 0 && job->allowed.ptr != NULL) {
+        r = check_source(job, e);
+    }
     r = r != 0 ? r : tree_prove(job->h->tree, &query, &found, e);
     if (r != 0) {
         return r;
@@ -180,6 +198,9 @@ static void start(struct history *h, struct http_request *req, enum log_proof_ki
     job->key = h->options.head_key;
     job->proof.kind = kind;
     job->code = read_request(job, req, &job->e);
+    if (job->code == 0 && kind == PROOF_INCLUSION) {
+        job->code = history_allowed_sources(h, req, http_arena(req), &job->allowed, &job->e);
+    }
     if (job->code == 0 && job->key == NULL) {
         job->code = err_set(&job->e, ERR_REFUSED, "head.key cannot be used; see the server's log");
     }

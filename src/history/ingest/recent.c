@@ -161,6 +161,8 @@ bool recent_matches(const struct recent *r, const struct recent_event *ev,
     struct slice text = recent_text(r, ev);
     return part_is(text, ev->source, f->source) && part_is(text, ev->stream, f->stream) &&
            part_is(text, ev->kind, f->kind) && part_is(text, ev->record_key, f->record_key) &&
+           filter_shows(f, slice_of(text.ptr + ev->source.at, ev->source.len),
+                        slice_of(text.ptr + ev->stream.at, ev->stream.len)) &&
            /* A new event's id holds its observed_at. */
            (f->since_ms == 0 || event_id_split(&ev->id).ms >= f->since_ms);
 }

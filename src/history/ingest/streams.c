@@ -16,6 +16,7 @@ struct streams_page {
     struct history *h;
     struct slice source;                     /* empty: all */
     struct slice after_source, after_stream; /* ptr NULL: from the start */
+    struct slice allowed;                    /* the key's sources */
     bool has_through;
     struct uuid through;
     uint64_t limit;
@@ -54,7 +55,8 @@ static int set_param(struct streams_page *pg, struct slice name, struct slice v,
     if (slice_eq(name, SLICE("source"))) {
         *bit = 1;
         pg->source = v;
-        return parse_valid_name(v) ? 0 : bad(e, "source is not a source name");
+        return parse_valid_name(v) ? sources_check_read(pg->allowed, v, e)
+                                   : bad(e, "source is not a source name");
     }
     if (slice_eq(name, SLICE("after"))) {
         *bit = 2;
@@ -156,7 +158,7 @@ static void page_work(void *ctx)
         pg->through = pg->frontier.last_id;
     }
     const struct streams_range range = {pg->source, pg->after_source, pg->after_stream,
-                                        (uint32_t)pg->limit + 1};
+                                        (uint32_t)pg->limit + 1, pg->allowed};
     pg->code = journal_read_streams_range(j, &pg->through, &range, add_row, pg, &pg->e);
     if (pg->code >= 0) {
         pg->code =
@@ -221,7 +223,8 @@ void history_streams_request(void *ctx, struct http_request *req)
     h->replays++;
     pg->h = h;
     pg->limit = STREAMS_LIMIT_DEFAULT;
-    int r = read_params(pg, req, &e);
+    int r = history_allowed_sources(h, req, http_arena(req), &pg->allowed, &e);
+    r = r != 0 ? r : read_params(pg, req, &e);
     if (r != 0) {
         history_answer_err(req, &e);
         page_free(pg);

@@ -8,12 +8,15 @@
 #include "base/slice.h"
 #include "base/text.h"
 #include "base/uuid.h"
+#include "history/journal/line.h"
+#include "history/journal/sources.h"
 
 /* Each field is a list of alternatives: canonical JSON strings with their quotes, separated by line
  * feeds, which such strings cannot contain. A NULL ptr allows any value. */
 struct journal_filter {
     struct slice source, stream, record_key, kind;
-    uint64_t since_ms; /* the earliest observed_at */
+    uint64_t since_ms;    /* the earliest observed_at */
+    struct slice allowed; /* the reader's limit, as in sources.h */
 
     /* Followers do not support the conditions below. */
     struct slice contains; /* bytes of the payload; empty for any */
@@ -33,6 +36,14 @@ static inline bool filter_allows(struct slice list, struct slice value)
         }
     }
     return slice_eq(list, value);
+}
+
+/* Whether the reader may see a stream. The names have their quotes. */
+static inline bool filter_shows(const struct journal_filter *f, struct slice source,
+                                struct slice stream)
+{
+    return f->allowed.ptr == NULL ||
+           sources_show(f->allowed, line_inner(source), line_inner(stream));
 }
 
 /* Whether a condition is set that the index covers. */

@@ -221,7 +221,7 @@ bool reader_matches(const struct journal_reader *r, const struct line *l)
     const struct journal_filter *f = &r->filter;
     return filter_allows(f->record_key, l->record_key) && filter_allows(f->stream, l->stream) &&
            filter_allows(f->source, l->source) && filter_allows(f->kind, l->kind) &&
-           !is_earlier(l, r->since) &&
+           filter_shows(f, l->source, l->stream) && !is_earlier(l, r->since) &&
            (f->contains.len == 0 || payload_contains(l->payload, f->contains));
 }
 

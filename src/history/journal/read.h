@@ -71,6 +71,7 @@ struct streams_range {
     struct slice source;
     struct slice after_source, after_stream; /* ptr NULL: from the start */
     uint32_t limit;
+    struct slice allowed; /* as in sources.h */
 };
 int journal_read_streams_range(struct journal *j, const struct uuid *through,
                                const struct streams_range *range, journal_stream_fn *fn, void *ctx,

@@ -18,7 +18,8 @@ static bool in_range(const struct streams_range *range, const struct index_strea
 {
     int order = range->after_source.ptr == NULL ? 1 : slice_cmp(row->source, range->after_source);
     order = order != 0 ? order : slice_cmp(row->stream, range->after_stream);
-    return order > 0 && (range->source.len == 0 || slice_eq(range->source, row->source));
+    return order > 0 && (range->source.len == 0 || slice_eq(range->source, row->source)) &&
+           sources_show(range->allowed, row->source, row->stream);
 }
 
 /* The lines of one generation up to `through`. */

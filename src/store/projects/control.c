@@ -103,6 +103,9 @@ static void free_snapshot(struct control_snapshot *c)
         free(c->project[i].exclude);
         free((char *)(uintptr_t)c->project[i].page_groups);
     }
+    for (size_t i = 0; i < c->key_count; i++) {
+        free(c->key[i].key.sources);
+    }
     free(c->project);
     free(c->key);
     free(c->slot);
@@ -262,6 +265,12 @@ static int take_key(struct control_snapshot *c, struct sqlite3_stmt *st, struct 
     } else if (r == 0) {
         r = take_text(k->key.text, sizeof k->key.text, db_column(st, 5), e);
     }
+    if (r == 0 && sqlite3_column_type(st, 9) != SQLITE_NULL) {
+        const char *sources = (const char *)sqlite3_column_text(st, 9);
+
+        k->key.sources = sources != NULL ? strdup(sources) : NULL;
+        r = k->key.sources != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "read the keys: out of memory");
+    }
     c->key_count += r == 0;
     return r;
 }
@@ -334,8 +343,8 @@ static int read_snapshot(struct sqlite3 *db, struct control_snapshot *out, struc
 
     if (r == 0) {
         r = take_all(db,
-                     "SELECT id, project, kind, name, hash, text, scopes, created_ms, revoked_ms"
-                     " FROM keys ORDER BY project, id",
+                     "SELECT id, project, kind, name, hash, text, scopes, created_ms, revoked_ms,"
+                     " sources FROM keys ORDER BY project, id",
                      &c, take_key, e);
     }
     if (r == 0) {

@@ -103,6 +103,7 @@ struct key {
     char name[KEY_NAME_MAX + 1];
     char text[KEY_TEXT_MAX + 1]; /* public kinds only; else "" */
     unsigned scopes;             /* service keys */
+    char *sources;               /* of the history, separated by spaces; NULL for all */
     int64_t created_ms;
     int64_t revoked_ms; /* 0: valid */
 };
@@ -153,6 +154,8 @@ int control_set_artifacts(struct store *s, int64_t project, struct slice changes
 int control_create_key(struct store *s, int64_t project, enum key_kind kind, struct slice name,
                        unsigned scopes, int64_t now_ms, int64_t *id, char text[KEY_TEXT_MAX + 1],
                        struct err *e) MUST_CHECK;
+/* Limits a key to sources of the history, in the job that creates it. */
+int control_limit_key(struct store *s, int64_t key, struct slice sources, struct err *e) MUST_CHECK;
 /* Makes a public key with a text that clients already have. It replaces a revoked public key with
  * that text. ERR_CONFLICT if any other key has it; otherwise as control_create_key. */
 int control_adopt_key(struct store *s, int64_t project, enum key_kind kind, struct slice name,

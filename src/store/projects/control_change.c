@@ -208,6 +208,13 @@ int control_create_key(struct store *s, int64_t project, enum key_kind kind, str
     return r;
 }
 
+int control_limit_key(struct store *s, int64_t key, struct slice sources, struct err *e)
+{
+    ensure(sources.len > 0);
+    return sql_run(s->db, "UPDATE keys SET sources = ?2 WHERE id = ?1",
+                   SQL_ARGS(SQL_INT(key), SQL_TEXT(sources)), e);
+}
+
 static int check_adoptable(struct slice token, struct err *e)
 {
     if (token.len < ADOPTED_MIN || token.len > KEY_TEXT_MAX ||

@@ -147,7 +147,7 @@ def test_keys(door, project, cli):
     assert capture["name"] == "default" and capture["token"].startswith("tmc_")
     assert service not in cli("key", "list", project.name) + cli("key", "list", project.name, "--json") + cli("project", "show", project.name)
     table = columns(cli("key", "list", project.name))
-    assert table[0] == ["KEY", "KIND", "NAME", "SCOPES", "CREATED", "REVOKED", "TOKEN"]
+    assert table[0] == ["KEY", "KIND", "NAME", "SCOPES", "CREATED", "REVOKED", "TOKEN", "SOURCES"]
     rows = {row[2]: row for row in table[2:]}
     assert rows["dash"][1] == "service" and set(rows["dash"][3].split(",")) == {"query:read", "events:read", "events:write"} and rows["dash"][6] == ""
     assert rows["web"][3] == "" and rows["web"][6] == web["token"]

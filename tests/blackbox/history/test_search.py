@@ -122,9 +122,11 @@ def test_the_command_and_invalid_parameters(make_server):
     server = make_server("--generation-bytes", "64KiB")
     assert read(server, until="2020-01-01", contains="a", last=1) == []
     last = server.append(batch("b", *map(event, range(20)))).json["last_event_id"]
-    printed = server.cli("replay", "--contains", '"n":1', "--before", last, "--until", "9000-01-01", "--last", "2", check=0)
+    printed = server.cli("replay", "--contains", '"n":1', "--before", last, "--until", "9000-01-01",
+                         "--last", "2", check=0)
     assert [json.loads(line)["payload"]["n"] for line in printed.stdout.splitlines()] == [17, 18]
-    assert read(server, until="1970-01-01") == read(server, until="0001-01-01") == read(server, contains="x" * 256) == []
+    assert read(server, until="1970-01-01") == read(server, until="0001-01-01") == []
+    assert read(server, contains="x" * 256) == []
     assert len(read(server, before="ffffffff-ffff-7000-8000-000000000000")) == 20
     for query in ("before=1", "until=noon", "contains=", "contains=" + "x" * 257, "contains=a&contains=b",
                   "contains=a&follow=true", "until=2020-01-01&follow=true", f"before={last}&follow=true"):

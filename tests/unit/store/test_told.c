@@ -522,6 +522,7 @@ static void test_going_forward(void **state)
         "DROP TABLE mutation_audit; DROP TABLE mutation_outbox; DROP TABLE shards;"
         "ALTER TABLE events DROP COLUMN checksum; ALTER TABLE events DROP COLUMN text_bytes;"
         "DROP INDEX quarantine_damaged; ALTER TABLE events DROP COLUMN layout;"
+        "ALTER TABLE keys DROP sources;"
         "DROP TABLE artifact_projects; PRAGMA user_version=2",
         "DELETE FROM delivery_ready; DELETE FROM project_counters",
     };
