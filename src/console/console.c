@@ -24,6 +24,7 @@
     X(format, js) \
     X(funnels, js) \
     X(history, js) \
+    X(history_read, js) \
     X(index, html) \
     X(keys, js) \
     X(layout, css) \

@@ -8,6 +8,7 @@ import { analyticsTests } from './analytics.mjs';
 import {
   MARKUP, audit, browser, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, until, work,
 } from './fixture.mjs';
+import { historyTests } from './history.mjs';
 import { peopleTests } from './people.mjs';
 
 const LARGE = '9007199254740993';
@@ -200,6 +201,8 @@ test('the history shows new events, filters them and gives the signed head', asy
   await audit('proof');
   await click('Close');
 });
+
+historyTests();
 
 test('a parked file is retried, and has a receipt', async () => {
   fs.mkdirSync(`${work}/out`);

@@ -1,4 +1,4 @@
-// History: a live tail with filters, the streams and the signed head.
+// History: a search whose filters and page are in the URL, the streams and the signed head.
 import { api, request } from './api.js';
 import {
   badge,
@@ -12,19 +12,34 @@ import {
   field,
   form,
   jsonBlock,
+  loading,
   pageHeader,
   preview,
   table,
-  time,
 } from './components.js';
+import { csvButton } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { number } from './format.js';
+import { exportRows, readPage } from './history_read.js';
 import { PAGE_ROWS, live, pagedTable } from './live.js';
+import { routeParams, setParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
-const FILTERS = { source: 'Source', stream: 'Stream', kind: 'Kind', record_key: 'Record key' };
+const DAY_MS = 86400000;
+const DATE = { type: 'date', max: '9998-12-31' };
+
+/** @type {[name: string, label: string, attributes?: import('./dom.js').Attributes][]} */
+const FILTERS = [
+  ['source', 'Source'],
+  ['stream', 'Stream'],
+  ['kind', 'Kind'],
+  ['record_key', 'Record key'],
+  ['from', 'First day (UTC)', DATE],
+  ['to', 'Last day (UTC)', DATE],
+  ['text', 'Payload contains', { placeholder: '"actor":"u7"' }],
+];
 
 /** @param {Json} event */
 function showEvent(event) {
@@ -68,87 +83,113 @@ const COLUMNS = [
   ],
   ['Kind', (event) => event.kind],
   ['Payload', (event) => preview(JSON.stringify(event.payload)), 'wide'],
-  ['Appended', (event) => time(event.observed_at), 'number'],
+  [
+    'Appended',
+    ({ observed_at: at }) => h('time', { title: at }, at.slice(0, 19).replace('T', ' '), ' UTC'),
+    'number',
+  ],
 ];
 
-/**
- * Returns a function that gives the newest matches. It polls rather than follows, so that a busy stream costs the
- * browser a page of events each time and no more.
- * @param {Json} filter
- */
-function tailReader(filter) {
-  /** @type {Json[]} */
-  let events = [];
-  /** @type {string | null} */
-  let after = null;
-  /** @param {Json} page */
-  const isBehind = (page) => page.next_after < page.snapshot_through_event_id;
+/** @param {Json} params */
+function queryOf({ source, stream, kind, record_key, text, from, to }) {
+  const until = to && new Date(Date.parse(to) + DAY_MS).toISOString();
+  return { source, stream, kind, record_key, contains: text, since: from, until };
+}
 
-  return async (/** @type {AbortSignal} */ signal) => {
-    const read = (/** @type {Json} */ range) =>
-      api('/v1/events', { query: { ...filter, ...range }, signal });
-    let known = events;
-    let page = after ? await read({ after, limit: PAGE_ROWS }) : null;
-    if (!page || (page.events.length === PAGE_ROWS && isBehind(page))) {
-      known = [];
-      page = await read({ last: PAGE_ROWS });
-    }
-    // A full page holds the newest matches, so the events after them need no second scan.
-    after = page.events.length === PAGE_ROWS ? page.snapshot_through_event_id : page.next_after;
-    events = [...page.events.reverse(), ...known].slice(0, PAGE_ROWS);
-    return events;
-  };
+/** @param {string} label @param {boolean} enabled @param {Json} position */
+const pageButton = (label, enabled, position) =>
+  h(
+    'button',
+    {
+      type: 'button',
+      'aria-disabled': String(!enabled),
+      onclick: () => enabled && setParams({ before: '', after: '', ...position }),
+    },
+    label,
+  );
+
+/** @param {Json} params @param {AbortSignal} signal */
+async function renderPage(params, signal) {
+  const { events, hasOlder, hasNewer } = await readPage(queryOf(params), params, signal);
+  const isPaged = Boolean(params.before || params.after);
+  if (events.length === 0) {
+    return empty(
+      'No events',
+      'Filters match exactly, and payloads are searched as compact JSON. Add events with `tallyman append` or `POST /v1/events`.',
+    );
+  }
+  return [
+    table(COLUMNS, events),
+    (isPaged || hasOlder) &&
+      div(
+        'pager',
+        pageButton('Newest', isPaged, {}),
+        div('muted'),
+        pageButton('Newer', hasNewer, { after: events[0].event_id }),
+        pageButton('Older', hasOlder, { before: events.at(-1)?.event_id }),
+      ),
+  ];
 }
 
 /** @param {AbortSignal} signal */
-function liveTail(signal) {
-  const inputs = Object.keys(FILTERS).map((name) =>
-    h('input', { name, type: 'search', autocapitalize: 'off' }),
+function eventList(signal) {
+  const inputs = FILTERS.map(([name, , attributes]) =>
+    h('input', { name, type: 'search', autocapitalize: 'off', ...attributes }),
   );
-  const state = div('', badge('Live', 'good'));
-  let read = tailReader({});
-  let paused = false;
-  /** @type {Json[]} */
-  let shown = [];
+  const params = () => Object.fromEntries(routeParams());
+  const state = div('');
+  const list = h('div', { class: 'region', tabindex: -1 });
+  let shown = new AbortController();
 
-  const list = live(signal, async (current) => {
-    if (!paused) shown = await read(current);
-    return shown.length
-      ? table(COLUMNS, shown)
-      : empty(
-          'No events',
-          'Filters match exactly. Add events with `tallyman append` or `POST /v1/events`.',
-        );
-  });
   const toggle = button('Pause', () => {
-    setPaused(!paused);
-    list.refresh();
+    if (shown.signal.aborted) return show();
+    shown.abort();
+    toggle.textContent = 'Resume';
+    replace(state, badge('Paused'));
   });
 
-  /** @param {boolean} value */
-  function setPaused(value) {
-    paused = value;
-    toggle.textContent = paused ? 'Resume' : 'Pause';
-    replace(state, paused ? badge('Paused') : badge('Live', 'good'));
+  /** Only the newest page is polled, and never a search, which may read the whole history. */
+  async function show() {
+    const chosen = params();
+    const isLive = !(chosen.text || chosen.before || chosen.after || chosen.to);
+    shown.abort();
+    shown = new AbortController();
+    const current = shown.signal;
+    for (const input of inputs) input.value = chosen[input.name] ?? '';
+    Object.assign(toggle, { textContent: 'Pause', hidden: !isLive });
+    replace(state, isLive && badge('Live', 'good'));
+    if (list.contains(document.activeElement)) list.focus();
+    if (isLive) {
+      replace(
+        list,
+        live(current, (attempt) => renderPage(chosen, attempt)),
+      );
+      return;
+    }
+    replace(list, loading());
+    const content = await renderPage(chosen, current).catch((error) => failure(error, show));
+    if (!current.aborted) replace(list, content);
   }
 
   /** @param {Json} filter */
   function apply(filter) {
-    for (const input of inputs) input.value = filter[input.name] ?? '';
-    read = tailReader(filter);
-    setPaused(false);
-    list.reload();
+    const values = Object.fromEntries(FILTERS.map(([name]) => [name, filter[name] ?? '']));
+    setParams({ ...values, before: '', after: '' });
     filters.scrollIntoView({ block: 'nearest' });
   }
 
   const filters = form(
     'filters',
     (data) => apply(Object.fromEntries(data)),
-    Object.values(FILTERS).map((label, index) => field(label, inputs[index])),
+    FILTERS.map(([, label], index) => field(label, inputs[index])),
     h('button', {}, 'Filter'),
   );
+  const csv = csvButton('history', () => exportRows(queryOf(params()), signal));
+  signal.addEventListener('abort', () => shown.abort());
+  addEventListener('paramschange', show, { signal });
+  show();
   return {
-    element: card({ title: 'Latest events', actions: [state, toggle] }, filters, list),
+    element: card({ title: 'Events', actions: [state, toggle, csv] }, filters, list),
     apply,
   };
 }
@@ -206,9 +247,13 @@ const signedHead = (signal) =>
 
 /** @type {import('./main.js').View} */
 export async function historyView(signal) {
-  const tail = liveTail(signal);
+  const events = eventList(signal);
   return [
     pageHeader('History', 'The append-only, hash-chained journal.'),
-    div('with-aside', tail.element, div('stack', streams(signal, tail.apply), signedHead(signal))),
+    div(
+      'with-aside',
+      events.element,
+      div('stack', streams(signal, events.apply), signedHead(signal)),
+    ),
   ];
 }

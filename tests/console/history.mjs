@@ -1,0 +1,71 @@
+// The history as an audit log.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { audit, click, dialog, downloaded, open, page, post, rows, see, server, until } from './fixture.mjs';
+
+const append = (batchId, count, payload) => post('/v1/events', { source: 'audit', batch_id: batchId,
+  events: Array.from({ length: count }, (_, n) => ({ stream: batchId, record_key: `=${batchId}-${n}.`, kind: 'k', payload: payload(n) })) });
+const csvLines = async () => (await downloaded('Download history CSV')).trimEnd().split('\n');
+
+export function historyTests() {
+  test('the history is searched, paged and exported, also on a phone', async () => {
+    await append('doc', 10000, (n) => ({ actor: n < 60 ? 'u7' : 'u70' }));
+    const day = (await server.api('/v1/events?last=1')).events[0].observed_at.slice(0, 10);
+    await page.setViewportSize({ width: 375, height: 740 });
+    await open('history');
+    await page.getByLabel('Payload contains').fill('"actor":"u7"');
+    await click('Filter');
+    await see('doc-59.', rows.first());
+    await see(day, rows.first());
+
+    const requests = [];
+    const record = (request) => requests.push(new URL(request.url()).pathname);
+    page.on('request', record);
+    await until('two polls of the head', () => requests.filter((path) => path === '/v1/head').length >= 2);
+    page.off('request', record);
+    assert(!requests.includes('/v1/events'), 'a search is not polled');
+
+    for (const [button, first] of [['Older', 34], ['Older', 9], ['Newer', 34]]) {
+      await click(button);
+      await see(`doc-${first}.`, rows.first());
+      assert.equal(await page.getByRole('button', { name: 'Older' }).isDisabled(), first === 9);
+    }
+    await page.reload();
+    await see('doc-34.', rows.first());
+    await audit('history-search');
+    const lines = await csvLines();
+    assert.equal(lines.length, 1 + 60);
+    assert(lines[1].includes(`"'=doc-59.","k","{""actor"":""u7""}"`), lines[1]);
+    await page.goBack();
+    await see('doc-9.', rows.first());
+
+    await open('history?source=audit&to=2000-01-01');
+    await see('No events');
+    await page.getByLabel('First day').fill(day);
+    await page.getByLabel('Last day').fill(day);
+    await click('Filter');
+    await see('doc-9999.', rows.first());
+    assert.match((await csvLines()).at(-1), /doc-0\./);
+
+    await append('large', 25, () => 'x'.repeat(400000));
+    await open('history?source=audit&to=9000-01-01');
+    await see('large-24.', rows.first());
+    const cut = await csvLines();
+    assert.equal(cut.length, 1 + 10000 + 1);
+    assert.match(cut.at(-1), /Incomplete: only the newest 10,000/);
+    await click('Dismiss');
+  });
+
+  test('a key is limited to sources of the history', async () => {
+    await open('projects/shop/keys');
+    await click('New key');
+    await dialog.getByLabel('Name').fill('connector');
+    await dialog.getByLabel('Read the history').check();
+    await dialog.getByLabel('History sources').fill('crm, billing');
+    await audit('history-key');
+    await click('Create key');
+    await see('Key created');
+    await click('Close');
+    await see('Sources: crm, billing');
+  });
+}
