@@ -315,7 +315,6 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
     mutex_init(&j->skip_tail.lock);
     sealer_init(&j->sealer);
     atomic_init(&j->poisoned, false);
-    atomic_init(&j->end_lost, false);
     atomic_init(&j->indexing, false);
     atomic_init(&j->rebuild.stop, false);
     j->frontier.empty = true;

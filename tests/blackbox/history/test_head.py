@@ -263,13 +263,14 @@ def test_another_key(kept, make_server):
 
 
 def test_a_journal_that_was_set_back(kept):
-    """Somebody removed the end: the journal by itself is whole."""
+    """Somebody removed the end and the mark: the journal by itself is whole."""
     kept.server.stop()
     journal = kept.server.data / "journal"
     (journal / "tail.ndjson").write_bytes(b"")
     newest = sorted((journal / "pending").iterdir())
     for path in newest[1:]:
         path.unlink()
+    (kept.server.data / "history-mark").unlink()
     assert verify(kept.server.data)["ok"]
     assert "the head" in kept.violations()[0]
     assert "matches no batch in the journal" in " ".join(kept.violations("--receipt", str(kept.dir / "receipts")))

@@ -16,6 +16,7 @@ import time
 import pytest
 from conftest import batch, event, replay_all, verify
 from ledger import NDJSON, Wire
+from salvage import salvage
 from tracer import Attached, parse, wrapper
 from waiting import HANG_SECONDS, wait_for
 from world import SMALL, World, assert_not_done, wait_ready
@@ -277,7 +278,7 @@ def test_a_short_write_is_completed(world):
     assert world.tail().read_bytes() == bytes_before
     ready = server.get("/readyz")
     assert ready.status == 503 and f"byte {data_end}" in ready.json["detail"]
-    assert [e["batch_id"] for e in replay_all(server)] == [s.batch["batch_id"] for s in before]
+    assert [e["batch_id"] for e in salvage(server)] == [s.batch["batch_id"] for s in before]
     assert_not_done(server.append(batch("more")))
 
 
