@@ -112,6 +112,7 @@ def test_id_identifies_an_event_together_with_its_name(client):
 
 
 def test_different_rows_that_share_an_id_get_a_warning(client, workdir):
+    client.settle()  # a dry run does not wait long for an engine that is starting
     flags = ("--id", "order_id", "--timezone", "UTC")
     hat, scarf, sock = (f"item,ann,2024-01-31,7,{name}\n" for name in ("hat", "scarf", "sock"))
     text = HEADER + hat + "item,bob,2024-01-31,8,hat\n" + scarf + sock
