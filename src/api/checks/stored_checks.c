@@ -151,7 +151,8 @@ static const struct check checks[] = {
      FILES_IN("state = 'blocked'", "state = 'parked'")},
     {{"files_failing", "Files cannot be delivered",
       "Fix the cause given here; delivery is retried. `tallyman deliveries` lists the files. "
-      "If the data disk lacks space, free the amount named, or run `tallyman project set PROJECT "
+      "If the data disk lacks space, free the amount named plus `disk.file_reserve_bytes` for the "
+      "other waiting files, or run `tallyman project set PROJECT "
       "--packager identity --directory DIR` with a directory on another disk (omit `--directory` "
       "if the destination is elsewhere already). Then run `tallyman park retry --all --waiting`.",
       false},

@@ -2,13 +2,10 @@
  * each stat runs on a thread that can be left behind, with at most one for a directory. */
 #include "files/ingest/same_disk.h"
 
-#include <libgen.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/thread.h"
-#include "os/file.h"
 #include "os/os.h"
 
 #define ENTRIES_MAX 256
@@ -36,18 +33,14 @@ static void init(void)
 static void *probe(void *ctx)
 {
     struct entry *entry = ctx;
-    char copy[OS_PATH_BYTES];
-    char *path = copy;
     struct os_stat st;
+    int r = os_stat(entry->directory, &st);
 
-    (void)snprintf(copy, sizeof copy, "%s", entry->directory);
-    int r = os_stat(path, &st);
-    while (r != 0 && path[strspn(path, "./")] != '\0') {
-        path = dirname(path);
-        r = os_stat(path, &st);
-    }
     mutex_lock(&lock);
-    entry->same = r == 0 && st.device == entry->data_device;
+    /* A missing directory's parent is no guide: it may be the mount point of an absent disk. */
+    if (r == 0) {
+        entry->same = st.device == entry->data_device;
+    }
     entry->probing = false;
     cond_broadcast(&probed);
     mutex_unlock(&lock);

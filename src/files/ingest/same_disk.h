@@ -6,7 +6,7 @@
 
 #include "base/slice.h"
 
-/* A missing directory counts as its nearest existing parent, and one that has never responded as
+/* A directory that is missing or does not respond counts as it did when last seen, or else as
  * another disk. Results are reused for ten seconds. Blocks for up to two seconds; any thread. */
 bool same_disk(const char *data, struct slice directory);
 

@@ -1,5 +1,6 @@
 """A file is accepted only with room for the copies that its delivery writes to the data disk."""
 import os
+import re
 import shutil
 
 import pytest
@@ -77,6 +78,7 @@ def test_deferred_resumed_and_concatenated_uploads_need_the_room(site):
 def test_a_planned_copy_keeps_its_room_when_the_project_moves(site):
     project = site.project()
     site.destinations[project].rmdir()
+    site.destinations[project].touch()  # still on the data disk, but deliveries fail
     site.cli("sinks", "resume")
     site.upload(project, 8)
     wait_for(lambda: "files_failing" in site.problems())
@@ -84,6 +86,19 @@ def test_a_planned_copy_keeps_its_room_when_the_project_moves(site):
     site.cli("project", "set", project, "--directory", elsewhere)
     restart(site)
     assert site.upload(project, 4) and site.reserved_mib() == 8
+
+
+def test_an_unmounted_destination_takes_no_room_from_backups_or_uploads(site):
+    project, mount_point = site.project(local=False), site.disk / "nas"
+    mount_point.symlink_to(site.workdir)
+    site.cli("project", "set", project, "--directory", mount_point / project)
+    assert site.upload(project, 8)
+    mount_point.unlink()
+    mount_point.mkdir()
+    restart(site)
+    site.leave(16)
+    assert site.upload(project, 1) and site.backup()
+    assert site.reserved_mib() == 0
 
 
 def test_inodes_are_reserved_too(site):
@@ -136,6 +151,18 @@ def test_the_remedy_for_a_stuck_delivery_works(site, local, merges):
         assert f"`tallyman {command}`" in problem["remedy"]
         site.cli(*({"PROJECT": project, "DIR": elsewhere}.get(word, word) for word in command.split()))
     site.wait_delivered(id)
+
+
+def test_freeing_what_the_remedy_says_delivers_the_whole_backlog(site):
+    project = site.project()
+    ids = [site.upload(project, 8) for _ in range(3)]
+    site.leave(0)
+    site.cli("sinks", "resume")
+    problem, = wait_for(lambda: [one for one in site.status()["problems"] if one["code"] == "files_failing"])
+    assert "the amount named plus `disk.file_reserve_bytes`" in problem["remedy"]
+    site.leave(int(re.search(r"(\d+) MiB more", problem["detail"])[1]) + site.reserved_mib())
+    site.cli("park", "retry", "--all", "--waiting")
+    site.wait_delivered(*ids)
 
 
 def test_park_identity_takes_a_file_out_of_a_package_that_lacks_space(site):

@@ -27,11 +27,11 @@ static int fake_stat(const char *path, struct os_stat *st)
     return strstr(path, "missing") != NULL ? -ENOENT : 0;
 }
 
-static void test_a_missing_directory_counts_as_its_parent(void **state)
+static void test_a_missing_directory_counts_as_another_disk(void **state)
 {
     (void)state;
-    assert_true(same_disk("/data", SLICE("/missing/files")));
-    assert_false(same_disk("/data", SLICE("/other/missing/files")));
+    assert_false(same_disk("/data", SLICE("/missing/files")));
+    assert_false(same_disk("/data", SLICE("/other")));
     assert_false(same_disk("/data", SLICE("")));
 }
 
@@ -51,7 +51,7 @@ int main(void)
 {
     static struct os_table table;
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_a_missing_directory_counts_as_its_parent),
+        cmocka_unit_test(test_a_missing_directory_counts_as_another_disk),
         cmocka_unit_test(test_a_dead_mount_blocks_only_one_helper),
     };
 
