@@ -495,8 +495,8 @@ static int query_retention(struct call *call, struct err *e)
     FIELD(INT, "breakdown_values", "How many values there are, including those beyond the limit"), \
     FIELD(TEXT, "hint", "Set if an event counts nobody, as after a typo", .nullable = true),       \
     STATEMENT_FIELDS,                                                                              \
-    FIELD(OBJECTS, "persons", "With list_persons, which leaves the other lists empty. Users come " \
-          "before devices", .members = person, .optional = true),                                  \
+    FIELD(OBJECTS, "persons", "With list_persons, which leaves the other lists empty. Those with " \
+          "a profile come first", .members = person, .optional = true),                            \
     FIELD(INT, "persons_total", "With list_persons, the number as in the report", .optional = true)
 
 static const struct field person[] = {

@@ -299,7 +299,8 @@ listed AS (SELECT actor, id FROM (SELECT actor, id, level, {{value of the attemp
 listed AS (SELECT actor, id FROM (SELECT actor, id, first_value AS value, cohort AS slot, returns FROM people) WHERE {{is chosen}})
 {{list}}
 
--- A user's ID replaces that of their device. A person without a profile has the hash of their ID as `actor`.
+-- A user's ID replaces that of their device. A person without a profile has the hash of their ID as `actor`, and comes last.
+-- That outranks the form of an ID, since a site can have UUIDs for its users and other IDs for its visitors.
 -- name: list
 SELECT if(user_id != '' AND (match(listed.id, {{device pattern}}) AS from_device), user_id, listed.id) AS id,
   count() OVER () * share AS person_count
@@ -308,5 +309,5 @@ LEFT ANY JOIN (
   SELECT cityHash64(person_id) AS actor, min(distinct_id) AS user_id FROM person_distinct_ids
   WHERE (share = 1 OR actor % share = 0) AND NOT match(distinct_id, {{device pattern}})
   GROUP BY actor) AS users USING (actor)
-ORDER BY from_device AND user_id = '', actor = cityHash64(id), id
+ORDER BY actor = cityHash64(id), from_device AND user_id = '', id
 LIMIT {{persons limit}}

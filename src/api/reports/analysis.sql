@@ -10,9 +10,10 @@ text -> if(lengthUTF8(text) <= 200, text, concat(leftUTF8(text, 200), '…', lef
 (n, d) -> {{interval start}} AS start_of,
 (counts, n) -> arrayMap(k -> counts[k], range(toUInt32(n))) AS filled,
 
--- The IDs that SDKs give to devices: UUIDs, the longer form of older SDKs, and cookieless IDs. persons.js has the same pattern.
+-- The IDs that SDKs give to devices: UUIDs, the longer form of older SDKs, and cookieless IDs. Amplitude appends R or S
+-- on Android, and its older browser SDK uses 22 base64url characters. persons.js has the same pattern.
 -- name: device pattern
-'^(?:[0-9a-fA-F]{8,}(?:-[0-9a-fA-F]+){4}$|cookieless_)'
+'^(?:[0-9a-fA-F]{8,}(?:-[0-9a-fA-F]+){4}[RS]?$|[0-9a-zA-Z_-]{22}$|cookieless_)'
 
 -- The set has the persons for whom the test differs from that of an empty profile.
 -- name: profile test

@@ -28,7 +28,7 @@ import { OF_PERSON, timeline } from './timeline.js';
 const IDS_SHOWN = 100;
 const IDLE_MS = 60000;
 /** As {{device pattern}} in analysis.sql. */
-const DEVICE_ID = /^([0-9a-fA-F]{8,}(-[0-9a-fA-F]+){4}$|cookieless_)/;
+const DEVICE_ID = /^([0-9a-fA-F]{8,}(-[0-9a-fA-F]+){4}[RS]?$|[0-9a-zA-Z_-]{22}$|cookieless_)/;
 
 /** @param {string[]} ids */
 const preferredId = (ids) => ids.filter((id) => !DEVICE_ID.test(id)).sort()[0] ?? ids[0];

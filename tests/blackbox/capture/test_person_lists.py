@@ -33,7 +33,7 @@ def site(request):
     with serving(request.param, "--query-table", "on", "--slow-query-ms", "0",
                  env=EAGER) as server:
         site = Client(server)
-        site.others = [Client(server) for _ in range(5)]
+        site.others = [Client(server) for _ in range(6)]
         server.allow_queries()
         send(site.others.pop(), [event("$identify", user, {"$set": {"email": "foreign"}}) for user in PERSON_OF])
         send(site, SAMPLE.posthog)
@@ -131,7 +131,7 @@ def test_users_are_named_and_listed_before_devices(site):
                 *(event("$identify", user, {"$anon_distinct_id": device}) for device, user in owners.items()),
                 event("$identify", "user-1", {"$set": {"$email": "ann@example.com", "$name": "Ann Lee"}})])
     shop.settle()
-    expected = ["user-1", "user-2", "backend-user", imported, old_sdk, stranger, cookieless]
+    expected = ["user-1", "user-2", imported, old_sdk, "backend-user", stranger, cookieless]
     for kind, request in (("trend", {"event": "open"}), ("retention", {"event": "open"}),
                           ("funnel", {"steps": ["open", "paid"], "dropped": True})):
         for limit in 2, 100:
@@ -144,6 +144,18 @@ def test_users_are_named_and_listed_before_devices(site):
                     shop.call("list-persons", "persons/list", 200, {"text": "n lee"})["persons"]):
         assert found["distinct_ids"] == ["user-1", phone]
         assert (found["name"], found["email"]) == ("Ann Lee", "ann@example.com")
+
+
+def test_users_with_uuids_keep_their_ids_and_stay_before_visitors(site):
+    shop = site.others.pop()
+    *members, phone = (str(uuid.UUID(int=n << 124, version=4)) for n in range(10, 14))
+    devices = [phone + "R", phone + "S", "Zx3kQ9aB7c-1eF5gH2_J4k"]
+    send(shop, [*(event("$identify", user, {"$anon_distinct_id": device})
+                  for user, device in zip(members, devices, strict=True)),
+                *(event("open", sender) for sender in (*members, "0-session"))])
+    shop.settle()
+    persons = ask(shop, "trend", event="open", list_persons=True)["persons"]
+    assert [person["distinct_id"] for person in persons] == [*members, "0-session"]
 
 
 def test_the_hint_of_an_empty_report_names_the_exclusions(site):
