@@ -28,7 +28,8 @@
 #define FREE_SPACE "Free space or grow the file system; no restart is needed."
 
 KIND(history_damaged, true, "The history is damaged",
-     "Stop the server, run `tallyman verify`, and restore the file it names from a backup.");
+     "Stop the server, run `tallyman verify`, and restore the file it names from a backup. "
+     "In `tail.ndjson`, replace only the damaged lines: the backup lacks the later events.");
 KIND(store_poisoned, true, "A disk error has stopped writes",
      "Check the disk with `dmesg`, restart the server, then run `tallyman verify --chain`.");
 KIND(cluster_unavailable, true, "PostgreSQL confirms no writes, so nothing is served",

@@ -100,6 +100,7 @@ def test_the_events_before_a_cut_do_not_pass_for_the_whole_history(make_server, 
         assert [e["event_id"] for e in server.get("/v1/events?" + query).json["events"]] == ids[:4]
     followed = server.cli("follow", "--until-caught-up", check=1)
     assert followed.stdout.count("\n") == 5 and "damaged" in followed.stderr
+    assert "replace only the damaged lines" in server.cli("status", check=1).stderr
 
     server.stop()
     path.write_bytes(b"".join(lines))
