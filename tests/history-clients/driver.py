@@ -84,6 +84,7 @@ def filter_types():
         raises(TypeError, client.replay, kind=wrong)
         raises(TypeError, client.follow, record_key=wrong)
         raises(TypeError, client.streams, source=wrong)
+    raises(TypeError, client.replay, contains={"actor": "u7"})
     raises(ValueError, client.replay, record_key=[])
     raises(tallyman.ApiError, list, client.replay(record_key=""))
     for names in ("a", None), (None, "s"), ("a", ["s1", "s2"]):

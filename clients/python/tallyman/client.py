@@ -87,6 +87,8 @@ class Client:
                since: Time = None, after: str | None = None, last: int | None = None, before: str | None = None,
                until: Time = None, contains: str | None = None) -> Reader:
         """Iterates over the stored events that match."""
+        if contains is not None:  # filters() would take a dict as a list of its keys
+            contains = filter_text("contains", contains)
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after,
                         before=before, until=until, contains=contains)
         operation = self._operation()
