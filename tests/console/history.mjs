@@ -13,8 +13,9 @@ export function historyTests() {
     const day = (await server.api('/v1/events?last=1')).events[0].observed_at.slice(0, 10);
     await page.setViewportSize({ width: 375, height: 740 });
     await open('history');
-    await page.getByLabel('Payload contains').fill('"actor":"u7"');
+    await page.getByLabel('Payload contains').fill('  "actor": "u7",'); // as copied from an event's details
     await click('Filter');
+    await click('Search as compact JSON');
     await see('doc-59.', rows.first());
     await see(day, rows.first());
 

@@ -108,6 +108,16 @@ const pageButton = (label, enabled, position) =>
     label,
   );
 
+/** An event's details are indented, so a field copied from them matches nothing as it is. */
+function compactSearchButton(text = '') {
+  const compact = text
+    .trim()
+    .replace(/,$/, '')
+    .replace(/"\s*:\s*/g, '":');
+  if (compact === text || compact === '') return null;
+  return button('Search as compact JSON', () => setParams({ text: compact }));
+}
+
 /** @param {Json} params @param {AbortSignal} signal */
 async function renderPage(params, signal) {
   const { events, hasOlder, hasNewer } = await readPage(queryOf(params), params, signal);
@@ -116,6 +126,7 @@ async function renderPage(params, signal) {
     return empty(
       'No events',
       'Filters match exactly, and payloads are searched as compact JSON. Add events with `tallyman append` or `POST /v1/events`.',
+      compactSearchButton(params.text),
     );
   }
   return [
