@@ -167,7 +167,7 @@ function posthogNode(mode) {
     delete process.env.POSTHOG_CAPTURE_MODE
     return async () => {
       seven.forEach((event) => posthog.capture({ distinctId: 'u', event }))
-      await posthog.shutdown(80000)
+      await posthog.shutdown(HANG_MS)
     }
   }
 }

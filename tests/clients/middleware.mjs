@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { PostHog, setupExpressRequestContext } from 'posthog-node'
 import { printedSnippets, withAddress } from './printed.mjs'
 import { follow, newVisitor, startApp } from './router_app.mjs'
-import { Tallyman, request, until } from './server.mjs'
+import { HANG_MS, Tallyman, request, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 
 function addEndpoints(app, posthog) {
@@ -46,7 +46,7 @@ standalone('Express middleware: server events add no pages and keep the source o
   ]
   for (const hook of ['billing', 'ping', 'broken']) await request(`${url}/hooks/${hook}/SECRET`, { method: 'POST' })
   for (const job of ['first', 'second']) posthog.captureException(new Error(`in the ${job} job`))
-  await posthog.shutdown()
+  await posthog.shutdown(HANG_MS)
   const rows = await until('four views and seven server events are stored', async () => {
     const found = await server.query(`SELECT event, session_id, JSONExtractString(properties, '$current_url') AS url
       FROM events WHERE event IN ('$pageview', '$exception') OR NOT startsWith(event, '$')`, 'shop')

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { intake } from './harness.mjs'
 import { MODES, newPostHog } from './posthog_versions.mjs'
 import { odd, seven } from './values.mjs'
+import { HANG_MS } from './server.mjs'
 
 function client(t, mode, options = {}) {
   const posthog = newPostHog(mode, t.token, {
@@ -41,7 +42,7 @@ async function shapes(t, mode) {
   await posthog.flush()
   await posthog.captureImmediate({ distinctId, event: 'immediate' })
   posthog.capture({ distinctId, event: 'at shutdown' })
-  await posthog.shutdown(10000)
+  await posthog.shutdown(HANG_MS)
   t.wants('plain', 'odd values', '日本 😀', 'no person', '$identify', '$create_alias', '$groupidentify', '$exception',
     '$ai_generation', 'bigint', 'immediate', 'at shutdown')
   assert.deepEqual(t.errors, [])
@@ -51,11 +52,11 @@ async function shapes(t, mode) {
 async function otherOptions(t) {
   const plain = client(t, 'v0', { flushAt: 1, disableCompression: true, historicalMigration: true })
   plain.capture({ distinctId: 'user-2', event: 'historical', timestamp: new Date('2019-05-05') })
-  await plain.shutdown(10000)
+  await plain.shutdown(HANG_MS)
   assert.equal(t.requests[0].headers['content-encoding'], undefined)
   const many = client(t, 'v0')
   for (let i = 0; i < 250; i++) many.capture({ distinctId: 'bulk', event: `e${i}` })
-  await many.shutdown(10000)
+  await many.shutdown(HANG_MS)
   assert.ok(t.requests.length >= 4, 'batches of 100')
   t.wants('historical', Array.from({ length: 250 }, (_, i) => `e${i}`))
 }
@@ -68,7 +69,7 @@ async function through(t, mode, options) {
   await posthog.flush().catch(() => {})
   const statuses = t.requests.map((r) => r.answered ?? r.fault ?? r.status)
   posthog.capture({ distinctId: 'u', event: 'later' })
-  await posthog.shutdown(20000)
+  await posthog.shutdown(HANG_MS)
   return statuses
 }
 
@@ -145,7 +146,7 @@ intake('posthog-node current: every kind of compression, also for AI events', as
     const posthog = client(t, 'current', { captureCompression: coding, captureAiCompression: coding })
     posthog.capture({ distinctId: 'u', event: coding })
     posthog.captureAi({ distinctId: 'u', event: '$ai_generation' })
-    await posthog.shutdown(10000)
+    await posthog.shutdown(HANG_MS)
     assert.deepEqual(t.errors, [])
     assert.deepEqual(t.requests.slice(-2).map((r) => [r.path, r.headers['content-encoding'] ?? 'none']).sort(),
       [['/i/v1/ai/events', coding], ['/i/v1/analytics/events', coding]])
@@ -159,7 +160,7 @@ intake('posthog-node current: a repeated UUID drops only the later copy', async 
   posthog.capture({ distinctId: 'u', event: 'first', uuid })
   seven.forEach((event) => posthog.capture({ distinctId: 'u', event }))
   posthog.capture({ distinctId: 'u', event: 'copy', uuid })
-  await posthog.shutdown(10000)
+  await posthog.shutdown(HANG_MS)
   assert.deepEqual(t.errors.flatMap((error) => error.drops), [{ uuid, details: 'duplicate_event_uuid' }])
   t.wants('first', seven)
 })

@@ -28,7 +28,7 @@ for (const mode of ['v0', 'v1']) {
     assert.ok(!(await client.isFeatureEnabled('new-checkout', distinctId, { sendFeatureFlagEvents: false })))
     assert.deepEqual(await client.getAllFlags(distinctId), {})
     await client.captureImmediate({ distinctId, event: 'checkout', sendFeatureFlags: true })
-    await client.shutdown(10000)
+    await client.shutdown(HANG_MS)
     assert.ok(t.proxy.requests.some((r) => r.path.startsWith('/flags') && r.status === 200))
     t.wants('checkout')
   })
@@ -38,7 +38,7 @@ for (const mode of ['v0', 'v1']) {
     const client = posthogClient(t, mode, options)
     const names = Array.from({ length: 250 }, (_, i) => `order ${i}`)
     for (const event of ['', ...names]) client.capture({ distinctId, event, timestamp: new Date('2021-03-04') })
-    await client.shutdown(20000)
+    await client.shutdown(HANG_MS)
     t.wants(names)
     t.refuses(1, { kept: mode === 'v0' }) // v1 tells the client instead
   })
@@ -48,7 +48,7 @@ for (const mode of ['v0', 'v1']) {
     client.capture({ distinctId, event: 'misdirected' })
     await t.untilQueued(client, 1)
     await client.flush().catch(() => {}) // only one of the two modes throws
-    await client.shutdown(10000)
+    await client.shutdown(HANG_MS)
     assertNotAcknowledged(t, '/wrong/')
   })
 }

@@ -10,13 +10,14 @@ import path from 'node:path'
 
 export const TALLYMAN = path.resolve(process.env.TALLYMAN ?? 'build/tallyman')
 const ENGINE = path.join(path.dirname(TALLYMAN), 'tallyman-engine')
-// The host's time zone and locale must not change an answer.
-const HOST = { ...process.env, TZ: 'Pacific/Chatham', LC_ALL: 'de_DE.UTF-8' }
 
 // The limit of every wait, request and command, as in tests/blackbox/support/waiting.py.
 export const HANG_MS = 1000 * (process.env.HANG_SECONDS ?? 600)
 // A whole test gets longer, so that a wait that hangs can name itself first.
 export const TEST_MS = 2 * HANG_MS
+
+// The host's speed, time zone and locale must not change an answer.
+const HOST = { TALLYMAN_QUERY_TIME_MS: `${HANG_MS}`, ...process.env, TZ: 'Pacific/Chatham', LC_ALL: 'de_DE.UTF-8' }
 
 export const sleep = (ms) => new Promise((done) => setTimeout(done, ms))
 

@@ -26,8 +26,7 @@ const receiver = http.createServer((request, response) =>
 before(async () => {
   await new Promise((done) => receiver.listen(0, '127.0.0.1', done));
   fs.writeFileSync(`${work}/key`, 'ab'.repeat(32), { mode: 0o600 });
-  await server.start('--pipeline-allow', `127.0.0.1/32:${receiver.address().port}`, '--pipeline-key-file', `${work}/key`,
-    '--query-time-ms', '60s');
+  await server.start('--pipeline-allow', `127.0.0.1/32:${receiver.address().port}`, '--pipeline-key-file', `${work}/key`);
 });
 after(() => Promise.all([receiver.close(), browser.close(), server.stop()]));
 
