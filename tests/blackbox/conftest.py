@@ -21,7 +21,7 @@ import time
 import cpu_time
 import pytest
 from ports import free_port
-from waiting import HANG_SECONDS, wait_for
+from waiting import HANG_SECONDS, QUERY_TIME, wait_for
 
 pytest_plugins = ["tiers", "resume"]
 pytest.register_assert_rewrite("model_external", "model_mistakes", "model_project", "model_run")
@@ -81,7 +81,7 @@ class Server:
         self.binary = BINARY
         self.args = list(args)
         self.wrapper = list(wrapper)
-        self.env = {"TALLYMAN_QUERY_TIME_MS": f"{HANG_SECONDS}s", **self.defaults, **os.environ, **(env or {})}
+        self.env = {"TALLYMAN_QUERY_TIME_MS": QUERY_TIME, **self.defaults, **os.environ, **(env or {})}
         self.port = port or free_port()
         self.host = "127.0.0.1"
         self.log_path = self.data.parent / f"serve-{self.data.name}.log"

@@ -94,7 +94,7 @@ class Test {
   // posthog-node builds its events in the background.
   async untilQueued(posthog, count) {
     const queued = () => (posthog.getPersistedProperty('queue') ?? []).length
-    await until(`${count} events are queued`, () => queued() >= count, 10, 5)
+    await until(`${count} events are queued`, () => queued() >= count, { pause: 5 })
   }
 
   async guard(part, fn) {

@@ -312,7 +312,7 @@ def test_a_console_session_ends_with_its_token(api):
     session = api.post("/api/v1/session", {"code": link.split("#")[1]}, {"Origin": api.server.url})
     headers = {"Cookie": session.headers["set-cookie"].split(";")[0], "X-Tallyman-CSRF": session.json["csrf_token"]}
     assert api.server.get(SHOP + READ, headers=headers).status == 200
-    wait_for(lambda: api.server.get(SHOP + READ, headers=headers).status == 401, "the expiry")
+    wait_for(lambda: api.server.get(SHOP + READ, headers=headers).status == 401, "the expiry, due in 5 s", 30)
 
 
 def test_key_rotation(api, issuer):

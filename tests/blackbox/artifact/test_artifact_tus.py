@@ -385,7 +385,8 @@ def test_termination_of_an_upload_that_is_being_written(door, way):
                 answer = Raw(read_all(sock)).fits(404, "upload_not_found")
                 assert not {"upload-offset", "upload-expires"} & set(answer.headers)
         door.say("HEAD", file.path, TUS).fits(404)
-        wait_for(lambda file=file: not list((door.data / "uploads").glob(f"*{file.id}*")), "the end of its files")
+        wait_for(lambda file=file: not list((door.data / "uploads").glob(f"*{file.id}*")), "the end of its files",
+                 seconds=30)  # before the cleaner's next round
         door.files.remove(file)
 
 

@@ -266,7 +266,7 @@ def test_waits_as_asked(sender, tmp_path):
 
 def test_silence(sender, tmp_path):
     with FakeTus(tmp_path, [("PATCH", Stall(1000))]) as fake:
-        done = sender.put(fake, sender.file(content=BODY), "--timeout", 1)
+        done = sender.put(fake, sender.file(content=BODY), "--timeout", 1, timeout=50)  # before the default timeout
     check_accepted(fake, done, sender, BODY)
 
 
@@ -531,7 +531,7 @@ def test_signal_leaves_the_session(sender, tmp_path, number):
     with FakeTus(tmp_path) as fake:
         process = stalled(sender, fake, file)
         process.send_signal(number)
-        out, said = process.communicate(timeout=HANG_SECONDS)
+        out, said = process.communicate(timeout=40)  # before the request times out
         assert process.returncode == 1 and out == b""
         session, = sender.partial()
         assert f"continue with: tallyman resume {session}\n".encode() in said
@@ -577,7 +577,7 @@ def test_signal_while_waiting(sender, tmp_path):
         process = sender.start("put", "--project", "demo", *fake.options, sender.file())
         process.stderr.readline()  # "trying again in 500 s"
         process.send_signal(signal.SIGINT)
-        out, said = process.communicate(timeout=HANG_SECONDS)
+        out, said = process.communicate(timeout=20)  # before the wait ends
     assert process.returncode == 1 and out == b"" and b"continue with" in said
 
 

@@ -677,7 +677,7 @@ def test_c34_a_dead_destination_slows_nobody(make_server):
             wait_for(lambda: far.inserts, "the insert that hangs")
         assert project.delivery()["pending"] == 200
         assert len(far.inserts) == 1 and door.status()["sink"]["failures"] == 0, "the insert no longer hangs"
-        assert door.server.stop() == 0
+        assert door.server.stop(60) == 0  # before the insert times out
 
 
 # ---- bombs, encodings, sizes ----

@@ -9,7 +9,7 @@ from person_client import identify
 from real_shards import CLUSTER, LossyLink, RealShards, cluster_entry
 from session_checks import stored_events
 from shard_site import Site, crowd, retry_now, run_verify, uuids
-from waiting import HANG_SECONDS, wait_for
+from waiting import QUERY_TIME, wait_for
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
@@ -23,7 +23,7 @@ def start(make_server, workdir):
     """Starts a number of shards, whose cluster is not defined yet, and a server with one project."""
     shards = []
 
-    def make(count, flags=lambda shards: shards.flags, time_limit=f"{HANG_SECONDS}s"):
+    def make(count, flags=lambda shards: shards.flags, time_limit=QUERY_TIME):
         shards.append(RealShards(workdir / "clickhouse", count, free_port, defined=False))
         shards[0].start()
         env = EAGER | {"TALLYMAN_QUERY_TIME_MS": time_limit}
@@ -211,7 +211,7 @@ def test_a_shard_that_does_not_respond_holds_up_neither_the_others_nor_a_restart
     second.freeze()
     for again in (False, True):
         if again:
-            assert site.server.stop() == 0
+            assert site.server.stop(60) == 0  # before the insert times out
             site.server.start()
         site.send(*(more := crowd()))
         events += more

@@ -172,7 +172,7 @@ def test_c34_a_dead_destination_slows_nobody(make_server):
             world.put("demo", 10)
         assert world.delivery("demo")["pending"] == 510
         assert len(far.inserts) == 1 and world.sink()["failures"] == 0, "the insert no longer hangs"
-        assert world.server.stop() == 0
+        assert world.server.stop(60) == 0  # before the insert times out
         far.faults = []
         world.server.start()
         world.drained()

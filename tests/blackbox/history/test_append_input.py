@@ -62,7 +62,7 @@ def test_signal_while_the_server_is_down_names_the_unsent_lines(server):
         server.stop()
         process.stdin.write(LINES[1].encode())
         process.send_signal(signal.SIGTERM)
-        assert process.wait(HANG_SECONDS) == 1
+        assert process.wait(60) == 1  # before the retries end
         assert b"events from line 2 on have no receipt" in process.stderr.read()
 
 

@@ -107,7 +107,7 @@ class Probe:
         return json.loads(self.ask(b"GET /stats HTTP/1.1\r\n" + HOST + b"Connection: close\r\n\r\n").body)
 
     def wait_stats(self, check, what):
-        return wait_for(lambda: check(stats := self.stats()) and stats, lambda: f"{what}: {self.stats()}")
+        return wait_for(lambda: check(stats := self.stats()) and stats, lambda: f"{what}: {self.stats()}", PATIENCE)
 
     def memory_kib(self):
         with open(f"/proc/{self.process.pid}/status", encoding="ascii") as file:
@@ -984,7 +984,7 @@ def test_many_connections(probe_binary):
         assert all(client.answer().status == 200 for client in clients)
         for client in clients:
             client.socket.close()
-        wait_for(lambda: probe.ask(request("GET /open")).status != 503, "a free connection")
+        wait_for(lambda: probe.ask(request("GET /open")).status != 503, "a free connection", PATIENCE)
 
 
 def test_crowds_of_refused_connections(probe_binary):
@@ -1174,7 +1174,7 @@ def test_second_signal_ends_the_grace(probe_binary):
         time.sleep(0.3)
         assert probe.process.poll() is None
         probe.process.send_signal(signal.SIGINT)
-        assert probe.process.wait(HANG_SECONDS) == 0
+        assert probe.process.wait(PATIENCE) == 0
         client.socket.close()
 
 

@@ -101,7 +101,7 @@ def test_stored_conditions_are_found_after_a_restart(server):
     server.stop()
     edit_database(server, "INSERT INTO person_rebuilds SELECT id, 0, 0 FROM projects")
     server.start()
-    wait_for(lambda: "person_rebuild_unfinished" in server.log)
+    wait_for(lambda: "person_rebuild_unfinished" in server.log, seconds=40)  # before the periodic check
     assert set(problems(server)) == {("person_rebuild_unfinished", shop.name), ("deliveries_paused", "")}
     assert 'moving "house"?' in on_a_terminal(server)
 
