@@ -4,6 +4,7 @@ import re
 import subprocess
 
 import pytest
+from capture_world import wait_gone
 from conftest import ROOT
 from test_sandbox import LANDLOCK
 from waiting import HANG_SECONDS
@@ -86,6 +87,12 @@ def test_some_cases_do_not_count_for_their_file(repository):
     assert repository.test("--resume blackbox") == "a1 a2 b1 b2 c1 c2"
 
 
+@pytest.mark.costly
+def test_affected_takes_several_files(repository):
+    repository.write({"tests/blackbox/costs.txt": "\n".join(f"api/test_{name}.py::test_it 1" for name in "abc")})
+    assert repository.test("blackbox-costly", AFFECTED="api/test_a.py\n   api/*c.py") == "a1 a2 c1 c2"
+
+
 def test_a_run_that_its_budget_ends_is_unfinished(repository):
     assert repository.test("lint tidy") == "lint tidy"
     assert repository.test("lint tidy", code=3, BUDGET="2", LINT="sleep infinity") == ""
@@ -93,6 +100,33 @@ def test_a_run_that_its_budget_ends_is_unfinished(repository):
     assert "scripts/test --resume lint tidy" in repository.output
     assert repository.test("--resume lint tidy") == "lint tidy"
     assert "reuses no result" in repository.run("scripts/test", "--tier", "ci", "--resume", code=1).stderr
+
+
+def test_the_printed_command_resumes_the_same_cases(repository):
+    choice = {"AFFECTED": "api/test_a.py\n  api/*b.py", "PYTEST_ADDOPTS": "-k 'a or $b'"}
+    assert repository.test("tidy lint", code=1, LINT="exit 1", **choice) == "tidy"
+    repository.run("sh", "-c", re.search("has not passed: (.*tidy lint)", repository.output, re.S)[1])
+    assert (repository.path / "build/ran").read_text().split() == ["tidy", "lint"]
+
+
+@pytest.mark.parametrize("name", ["INT", "TERM", "HUP"])
+def test_a_signal_ends_the_running_suite(repository, name):
+    repository.write({"scripts/lint": f"echo $$ >build/pid; kill -{name} $RUNNER; exec sleep {2 * HANG_SECONDS}"})
+    result = repository.run("env", "--default-signal", "sh", "-c", "RUNNER=$$ exec scripts/test lint", code=1)
+    assert "scripts/test --resume lint" in result.stdout
+    wait_gone(int((repository.path / "build/pid").read_text()))
+
+
+@pytest.mark.parametrize("variable, value", [("AFFECTED", "api/test_a.py api/test_typo.py"), ("AFFECTED", "api"),
+                                             ("AFFECTED", "tests/unit/typo"), ("HANG_SECONDS", "10m")])
+def test_a_wrong_variable_is_refused(repository, variable, value):
+    message = repository.run("scripts/test", "tidy", code=1, **{variable: value}).stderr
+    assert variable in message and f"'{value.split()[-1]}'" in message
+
+
+def test_every_suite_of_the_full_tier_is_known(repository):
+    repository.write({"scripts/setup": "exit 42"})
+    repository.test("--tier full", code=42)
 
 
 def test_the_sample_fits_the_budget_begins_with_changed_tests_and_follows_the_source(repository):
