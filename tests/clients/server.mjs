@@ -17,7 +17,8 @@ export const HANG_MS = 1000 * (process.env.HANG_SECONDS ?? 600)
 export const TEST_MS = 2 * HANG_MS
 
 // The host's speed, time zone and locale must not change an answer.
-const HOST = { TALLYMAN_QUERY_TIME_MS: `${HANG_MS}`, ...process.env, TZ: 'Pacific/Chatham', LC_ALL: 'de_DE.UTF-8' }
+const HOST = { TALLYMAN_QUERY_TIME_MS: `${Math.min(HANG_MS, 3600000)}`, ...process.env,
+  TZ: 'Pacific/Chatham', LC_ALL: 'de_DE.UTF-8' }
 
 export const sleep = (ms) => new Promise((done) => setTimeout(done, ms))
 
