@@ -234,9 +234,10 @@ static int execute(void)
     return result(execve("/bin/true", argv, env));
 }
 
+/* PTRACE_ATTACH would stop the test for ever if it succeeded. */
 static int trace_parent(void)
 {
-    return result(ptrace(PTRACE_ATTACH, getppid(), NULL, NULL));
+    return result(ptrace(PTRACE_SEIZE, getppid(), NULL, NULL));
 }
 
 static int do_mount(void)
