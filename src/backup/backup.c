@@ -40,6 +40,7 @@
 #include "files/upload/upload.h"
 #include "history/journal/cut.h"
 #include "history/journal/epoch.h"
+#include "history/journal/mark.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 #include "store/restore/copy.h"
@@ -50,6 +51,8 @@
 #include "json/read.h"
 
 #define SERVER_PAUSE_MS 100
+#define LOST_END_REMEDY \
+    "No backup was made. Run tallyman verify, or pass --replace to back up what is left"
 
 /* ---- the server ---- */
 
@@ -60,6 +63,16 @@ static bool expects_engine(struct slice status)
     return json_member(status, SLICE("engine"), &engine) &&
            json_member(engine, SLICE("state"), &state) &&
            (slice_eq(state, SLICE("\"running\"")) || slice_eq(state, SLICE("\"restarting\"")));
+}
+
+/* The frontier is then where the damage begins, not where the history ends. */
+static bool is_history_cut(struct slice status)
+{
+    struct slice journal, damaged, poisoned;
+
+    return json_member(status, SLICE("journal"), &journal) &&
+           json_member(journal, SLICE("damaged"), &damaged) && slice_eq(damaged, SLICE("true")) &&
+           json_member(journal, SLICE("poisoned"), &poisoned) && slice_eq(poisoned, SLICE("true"));
 }
 
 static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err *e)
@@ -78,6 +91,9 @@ static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err
     r = client_do(client, &req, &answer, e);
     if (r == 0 && answer.status != 200) {
         r = client_refusal(client, &answer, e);
+    }
+    if (r == 0 && !b->options.replace && is_history_cut(buf_slice(&answer.body))) {
+        r = err_set(e, ERR_CORRUPT, "damage has cut off the history's end. " LOST_END_REMEDY);
     }
     if (r == 0) {
         server_reserve_from_status(b->data, buf_slice(&answer.body));
@@ -211,6 +227,26 @@ int backup_journal(struct backup *b, struct err *e)
     return r;
 }
 
+/* Read before the journal is copied, so that a running server cannot move it past the copy. An
+ * unreadable mark is no evidence of a loss. */
+static uint64_t marked_events(const char *data)
+{
+    struct mark mark = {.data = data};
+    return mark_load(&mark, &(struct err){0}) == 0 ? mark.saved.events : 0;
+}
+
+/* A journal that has lost its end is still valid. */
+static int check_history_end(const struct backup *b, uint64_t marked, struct err *e)
+{
+    if (b->about.events >= marked || b->options.replace) {
+        return 0;
+    }
+    return err_set(e, ERR_CORRUPT,
+                   "the journal has only %llu of the %llu events that " MARK_FILE
+                   " records. " LOST_END_REMEDY,
+                   (unsigned long long)b->about.events, (unsigned long long)marked);
+}
+
 /* ---- databases ---- */
 
 static void on_pages(void *ctx, uint64_t done, uint64_t total)
@@ -323,6 +359,7 @@ int backup_run(struct backup *b, const char *data, const char *dir,
                struct err *e)
 {
     bool history_continues = false;
+    uint64_t marked = marked_events(data);
     *b = (struct backup){
         .data = data, .data_fd = -1, .dir_fd = -1, .target = *target, .options = *options};
     b->list.fd = -1;
@@ -351,6 +388,9 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     }
     if (r == 0) {
         r = backup_check_lineage(b, history_continues, e);
+    }
+    if (r == 0) {
+        r = check_history_end(b, marked, e);
     }
     if (r == 0) {
         timefmt_ms(b->about.made_at, os_clock_real_ms());

@@ -80,7 +80,7 @@ def test_status_names_a_damaged_closed_generation_and_appends_continue(make_serv
 
 
 @pytest.mark.parametrize("size", [0, 5000], ids=["tail", "closed"])
-def test_the_events_before_a_cut_do_not_pass_for_the_whole_history(make_server, size):
+def test_the_events_before_a_cut_do_not_pass_for_the_whole_history(make_server, workdir, size):
     server = make_server("--generation-bytes", "64KiB")
     ids = [append(server, n, size).json["last_event_id"] for n in range(30)]
     server.stop()
@@ -101,6 +101,7 @@ def test_the_events_before_a_cut_do_not_pass_for_the_whole_history(make_server, 
     followed = server.cli("follow", "--until-caught-up", check=1)
     assert followed.stdout.count("\n") == 5 and "damaged" in followed.stderr
     assert "replace only the damaged lines" in server.cli("status", check=1).stderr
+    assert "cut off" in server.cli("backup", str(workdir / "backup"), check=3).stderr
 
     server.stop()
     path.write_bytes(b"".join(lines))
@@ -120,7 +121,12 @@ def test_verify_notices_that_a_tail_from_a_backup_lacks_events(make_server, work
     server.stop()
     shutil.copy(workdir / "backup/tree-000001/journal/tail.ndjson", server.data / "journal")
     assert "has 1 events and does not continue the 3" in server.cli("verify", check=3).stdout
-    server.start().stop()
+    for name in "backup", "new":
+        assert "only 1 of the 3 events" in server.cli("backup", str(workdir / name), check=3).stderr
+    server.cli("backup", str(workdir / "rest"), "--replace", check=0)
+    assert server.start().get("/v1/head").status == 200
+    server.cli("backup", str(workdir / "new"), check=0)
+    server.stop()
     assert verify(server.data)["ok"]
     (server.data / "history-mark").write_text("damaged")
     assert verify(server.data)["failure"]["file"] == "history-mark"
