@@ -303,7 +303,7 @@ listed AS (SELECT actor, id FROM (SELECT actor, id, first_value AS value, cohort
 -- That outranks the form of an ID, since a site can have UUIDs for its users and other IDs for its visitors.
 -- name: list
 SELECT if(user_id != '' AND (match(listed.id, {{device pattern}}) AS from_device), user_id, listed.id) AS id,
-  count() OVER () * share AS person_count
+  count() OVER () * share AS person_count, nullIf(listed.id, id) AS replaced_id
 FROM listed
 LEFT ANY JOIN (
   SELECT cityHash64(person_id) AS actor, min(distinct_id) AS user_id FROM person_distinct_ids

@@ -46,7 +46,7 @@ static void put_detail(struct buf *out, struct slice properties, const char *sdk
 static int put_person(struct call *call, struct person_reader *person, struct slice row,
                       struct err *e)
 {
-    struct slice id, escaped;
+    struct slice id, sender, escaped;
     struct buf text = {0};
     char uuid[UUID_TEXT_LEN];
 
@@ -61,6 +61,11 @@ static int put_person(struct call *call, struct person_reader *person, struct sl
     int r = person_reader_find(person, &hash, e);
     if (r != 0) {
         return r;
+    }
+    /* The statement chose by the form of the IDs. SQLite knows if it took a device for the user. */
+    if (person->is_anonymous_id && json_member(row, SLICE("replaced_id"), &sender) &&
+        json_type_of(sender) == JSON_STRING) {
+        id = sender;
     }
     uuid_text(uuid, &person->uuid);
     jw_object(call->out, NULL);

@@ -113,11 +113,11 @@ def test_an_erased_user_is_in_no_list(site):
     for user, profile in (("ann", {"name": "Ann"}), ("bob", {"$name": 'B"ob', "name": 7})):
         send(shop, [event("open", f"{user}'s \"phone\"", {"file": "é" * 300 + user}),
                     event("$identify", user, {"$anon_distinct_id": f"{user}'s \"phone\"", "$set": profile})])
-    shop.settle()
+    site.server.settle()
     rows = ask(shop, "trend", event="open", breakdown="file")["totals"]
     assert [names("trend", breakdown="file", value=row["value"]) for row in rows] == [["Ann"], ['B"ob']]
     site.server.cli("person", "erase", shop.name, "ann", "--yes", check=0)
-    shop.settle()
+    site.server.settle()
     assert names("trend") == names("retention") == names("funnel", steps=["open", "x"], dropped=True) == ['B"ob']
 
 
@@ -130,7 +130,7 @@ def test_users_are_named_and_listed_before_devices(site):
                 event("open", imported, {"$set": {"$os": "Linux"}}),
                 *(event("$identify", user, {"$anon_distinct_id": device}) for device, user in owners.items()),
                 event("$identify", "user-1", {"$set": {"$email": "ann@example.com", "$name": "Ann Lee"}})])
-    shop.settle()
+    site.server.settle()
     expected = ["user-1", "user-2", imported, old_sdk, "backend-user", stranger, cookieless]
     for kind, request in (("trend", {"event": "open"}), ("retention", {"event": "open"}),
                           ("funnel", {"steps": ["open", "paid"], "dropped": True})):
@@ -148,12 +148,12 @@ def test_users_are_named_and_listed_before_devices(site):
 
 def test_users_with_uuids_keep_their_ids_and_stay_before_visitors(site):
     shop = site.others.pop()
-    *members, phone = (str(uuid.UUID(int=n << 124, version=4)) for n in range(10, 14))
-    devices = [phone + "R", phone + "S", "Zx3kQ9aB7c-1eF5gH2_J4k"]
+    *members, phone = (str(uuid.UUID(int=n << 124, version=4)) for n in range(9, 14))
+    devices = ["session-7", phone + "R", phone + "S", "Zx3kQ9aB7c-1eF5gH2_J4k"]
     send(shop, [*(event("$identify", user, {"$anon_distinct_id": device})
                   for user, device in zip(members, devices, strict=True)),
                 *(event("open", sender) for sender in (*members, "0-session"))])
-    shop.settle()
+    site.server.settle()
     persons = ask(shop, "trend", event="open", list_persons=True)["persons"]
     assert [person["distinct_id"] for person in persons] == [*members, "0-session"]
 
@@ -161,7 +161,7 @@ def test_users_with_uuids_keep_their_ids_and_stay_before_visitors(site):
 def test_the_hint_of_an_empty_report_names_the_exclusions(site):
     shop = site.others.pop()
     send(shop, [event("paid", "ann", {"$current_url": "https://example.com/webhook", "$lib": "posthog-node"})])
-    shop.settle()
+    site.server.settle()
     assert ask(shop, "trend", event="paid")["hint"] is None and "exclu" not in ask(shop, "trend", event="piad")["hint"]
     site.server.cli("project", "set", shop.name, "--exclude", '{"paths":{"not_contains":"/shop"}}', check=0)
     assert "exclusions leave out some paths, including a server's events" in ask(shop, "trend", event="paid")["hint"]
@@ -173,7 +173,7 @@ def test_a_long_list_is_cut_and_says_so(site):
 
     shop = site.others.pop()
     send(shop, [event("open", f"u{n}") for n in range(10_001)] + [event("$identify", "z", {"$set": {"name": "=1,2"}})])
-    shop.settle()
+    site.server.settle()
     table, download = run(), run("--format", "spreadsheet")
     assert table.stdout.split()[:6] == ["DISTINCT_ID", "NAME", "EMAIL", "PERSON_ID", "z", "=1,2"]
     assert len(table.stdout.splitlines()) == 101 and "showing 100 of 10002 persons" in table.stderr
