@@ -71,6 +71,20 @@ static struct slice zone_of(const struct call *call)
     return own->given || stored[0] == '\0' ? own->text : slice_cstr(stored);
 }
 
+/* Version 0.6.0 stored names such as Europe//Berlin. */
+static int check_zone_of(const struct call *call, struct err *e)
+{
+    int r = analysis_check_zone(zone_of(call), e);
+
+    if (r != 0 && !call_input(call, "timezone")->given) {
+        return err_set(e, r,
+                       "the project's time zone %s is not a name like Europe/Berlin; correct it "
+                       "with tallyman project set --timezone",
+                       zone_of(call).ptr);
+    }
+    return r;
+}
+
 static int64_t month_start(int64_t day)
 {
     char time[TIMEFMT_MS_LEN + 1];
@@ -238,7 +252,7 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
     int r = check_rights(call, e);
 
     r = r != 0 ? r : count_days(call, &last, &days, e);
-    r = r != 0 ? r : analysis_check_zone(zone_of(call), e);
+    r = r != 0 ? r : check_zone_of(call, e);
     if (r != 0) {
         return r;
     }

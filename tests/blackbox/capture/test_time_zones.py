@@ -1,5 +1,7 @@
 """Which rules a report's time zone follows, and which names are accepted. The system's zones are built here."""
+import contextlib
 import re
+import sqlite3
 import subprocess
 import sys
 
@@ -93,6 +95,16 @@ print(ctypes.string_at(library.chdb_result_buffer(result), library.chdb_result_l
 
 
 @pytest.mark.no_engine
+@pytest.mark.no_engine
+def test_a_report_names_a_stored_zone_that_is_no_longer_accepted(make_server):
+    site = Client(make_server())
+    site.server.stop()
+    with contextlib.closing(sqlite3.connect(site.server.data / "tallyman.sqlite")) as db, db:
+        db.execute("INSERT INTO project_time_zones SELECT id, 'Europe//Berlin' FROM projects")
+    site.server.start()
+    assert "the project's time zone Europe//Berlin" in site.request("POST", "trend", {}).json["message"]
+
+
 def test_a_name_has_one_spelling_and_a_missing_zone_names_its_package(make_server, tmp_path):
     def store(zone):
         return [site.request("PATCH", f"/api/v1/projects/{site.name}", {"timezone": zone}),
