@@ -57,6 +57,17 @@ export function historyTests() {
     await click('Dismiss');
   });
 
+  test('the history tells an erased payload from null, and names a wrong date in a link', async () => {
+    await append('gone', 2, (n) => (n === 0 ? null : { name: 'secret' }));
+    await server.cli('erase', '--source', 'audit', '--record-key', '=gone-1.', '--yes');
+    await open('history?source=audit&stream=gone');
+    await see('(erased)', rows.first());
+    const [, erased, kept] = await csvLines();
+    assert(erased.includes('"(erased)"') && kept.includes('"null"'), erased + kept);
+    await open('history?to=soon');
+    await see('The last day must be a date');
+  });
+
   test('a key is limited to sources of the history', async () => {
     await open('projects/shop/keys');
     await click('New key');

@@ -21,7 +21,7 @@ import { csvButton } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { number } from './format.js';
-import { exportRows, readPage } from './history_read.js';
+import { exportRows, payloadText, readPage } from './history_read.js';
 import { PAGE_ROWS, live, pagedTable } from './live.js';
 import { routeParams, setParams } from './route.js';
 
@@ -82,7 +82,7 @@ const COLUMNS = [
     ],
   ],
   ['Kind', (event) => event.kind],
-  ['Payload', (event) => preview(JSON.stringify(event.payload)), 'wide'],
+  ['Payload', (event) => preview(payloadText(event)), 'wide'],
   [
     'Appended',
     ({ observed_at: at }) => h('time', { title: at }, at.slice(0, 19).replace('T', ' '), ' UTC'),
@@ -92,6 +92,9 @@ const COLUMNS = [
 
 /** @param {Json} params */
 function queryOf({ source, stream, kind, record_key, text, from, to }) {
+  if (to && Number.isNaN(Date.parse(to))) {
+    throw new Error('The last day must be a date like 2026-03-31.');
+  }
   const until = to && new Date(Date.parse(to) + DAY_MS).toISOString();
   return { source, stream, kind, record_key, contains: text, since: from, until };
 }

@@ -9,6 +9,12 @@ import { PAGE_ROWS } from './live.js';
 const EXPORT_ROWS_MAX = 10000;
 const EXPORT_CHARACTERS_MAX = 100e6;
 const EXPORT_PAGE_ROWS = 250;
+/** An erased payload reads as null, but keeps the hash of its content. */
+const HASH_OF_NULL = '74234e98afe7498fb5daf1f36ac2d78acc339464f950703b8c019892f982b90b';
+
+/** @param {Json} event */
+export const payloadText = ({ payload, content_hash: hash }) =>
+  payload === null && hash !== HASH_OF_NULL ? '(erased)' : JSON.stringify(payload);
 
 /**
  * Uses NDJSON, because a JSON page stops at 8 MiB and then lacks its newest events.
@@ -52,7 +58,7 @@ const exportRow = (event) => ({
   stream: event.stream,
   record_key: event.record_key,
   kind: event.kind,
-  payload: JSON.stringify(event.payload),
+  payload: payloadText(event),
   batch_id: event.batch_id,
   event_hash: event.event_hash,
 });
