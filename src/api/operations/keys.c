@@ -108,7 +108,9 @@ static int prepare_sources(struct call *call, struct err *e)
                 e, ERR_INVALID_KEY,
                 "sources takes exact source names of a-z, 0-9, _, . and -, except system");
         }
-        buf_printf(list, "%s%.*s", list->len > 0 ? " " : "", (int)name.len, name.ptr);
+        if (list->len == 0 || !sources_include(buf_slice(list), name)) {
+            buf_printf(list, "%s%.*s", list->len > 0 ? " " : "", (int)name.len, name.ptr);
+        }
     }
     key->sources =
         (struct slice){list->failed ? NULL : arena_copy(call->arena, buf_slice(list)), list->len};

@@ -106,6 +106,8 @@ def test_a_mistake_creates_no_wider_key(server):
     for arguments in mistakes:
         refused = server.cli("key", "create", *arguments)
         assert refused.returncode != 0 and "sources" in refused.stderr, arguments
+    new_key(server, "crm,shop,crm")
+    assert server.cli("key", "list", "--instance", check=0).stdout.count("crm") == 1
     key = new_key(server, ",".join(most), "web", SCOPES + ",projects:admin")
     assert ",".join(most) in server.cli("key", "list", "web", check=0).stdout
     assert server.append(batch("b", source=most[-1]), headers=key).status == 200
