@@ -29,6 +29,7 @@
     X(webhooks) \
     X(exports) \
     X(artifacts) \
+    X(artifact_deletion) \
     X(deliveries) \
     X(parked) \
     X(releases) \

@@ -395,18 +395,28 @@ static int copy_ledger(struct backup *b, struct err *e)
 
 static int make_folders(struct backup *b, bool *any, struct err *e)
 {
-    static const char *const folders[] = {
-        DELETED_PROJECTS_FOLDER, GIVEN_UP_FOLDER, "packages", "proofs", "receipts", "uploads"};
+    static const char *const folders[] = {DELETED_PROJECTS_FOLDER, "packages", "proofs", "receipts",
+                                          "uploads"};
     int r = 0;
     *any = true;
     for (size_t i = 0; i < sizeof folders / sizeof *folders && r == 0; i++) {
         r = backup_directory(b, folders[i], e);
         if (r == ERR_NOT_FOUND) {
-            *any = *any && i < 4; /* these are created on first use */
+            *any = *any && i < 3; /* these are created on first use */
             r = 0;
         }
     }
     return r;
+}
+
+/* The first deletion may create their folder during the backup. */
+static int walk_markers(struct walk *w)
+{
+    int r = backup_directory(w->b, GIVEN_UP_FOLDER, w->e);
+    if (r != 0) {
+        return r == ERR_NOT_FOUND ? 0 : r;
+    }
+    return walk_folder(w, GIVEN_UP_FOLDER, see_package);
 }
 
 static int walk_all(struct walk *w)
@@ -422,7 +432,7 @@ static int walk_all(struct walk *w)
         r = walk_folder(w, DELETED_PROJECTS_FOLDER, see_package);
     }
     if (r == 0) {
-        r = walk_folder(w, GIVEN_UP_FOLDER, see_package);
+        r = walk_markers(w);
     }
     return r == 0 ? walk_folder(w, "proofs", see_proof) : r;
 }

@@ -8,6 +8,8 @@
 
 #include "base/timefmt.h"
 #include "cluster/membership.h"
+#include "files/package/file_deletion.h"
+#include "files/package/given_up.h"
 #include "history/journal/read.h"
 #include "history/journal/scan.h"
 #include "history/journal/seal/eraser.h"
@@ -26,13 +28,14 @@ struct carry {
     char tree[BACKUP_FULL_MAX], scratch[BACKUP_FULL_MAX];
     char database[BACKUP_FULL_MAX]; /* "" unless it is ready */
     struct buf erased;              /* ids of history events */
+    struct buf deleted_files;       /* struct file_deletion */
     uint64_t undo_from_ms;
     bool same_key;
 };
 
 int carry_reset(const char *data, struct err *e)
 {
-    static const char *const names[] = {SCRATCH_DIR, "journal", "log", "index"};
+    static const char *const names[] = {SCRATCH_DIR, "journal", "log", "index", GIVEN_UP_FOLDER};
     char path[BACKUP_FULL_MAX];
     int r = os_is_missing(data, UNREVIEWED_FILE) ? 0 : os_remove_in(data, UNREVIEWED_FILE, e);
 
@@ -108,6 +111,33 @@ static bool has_later_history(const struct carry *c, const char *path, const cha
             uuid_cmp(&last, &c->out->about.last_id) > 0);
 }
 
+/* Whether the entry records the deletion of a file or an upload that was restored. */
+static bool deletes_restored_file(const struct carry *c, const struct backup_entry *entry,
+                                  const char *id)
+{
+    char receipt[sizeof "receipts/.json" + UPLOAD_ID_LEN], info[sizeof receipt];
+
+    if (fnmatch(GIVEN_UP_FOLDER "/*", entry->path, 0) != 0 || entry->size == 0 ||
+        !upload_id_ok(slice_cstr(id)) || file_is_deleted(c->data, id)) {
+        return false;
+    }
+    (void)snprintf(receipt, sizeof receipt, "receipts/%.*s.json", UPLOAD_ID_LEN, id);
+    (void)snprintf(info, sizeof info, "uploads/%.*s.info", UPLOAD_ID_LEN, id);
+    return !os_is_missing(c->data, receipt) || !os_is_missing(c->data, info);
+}
+
+static int collect_deleted_file(struct carry *c, const char *path, const char *id, struct err *e)
+{
+    struct file_deletion deletion;
+    int r = file_deletion_read_at(path, id, &deletion, e);
+
+    if (r == 0 && deletion.deleted_ms < c->undo_from_ms) {
+        buf_put(&c->deleted_files, &deletion, sizeof deletion);
+    }
+    return c->deleted_files.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for deleted files")
+                                   : r;
+}
+
 static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e)
 {
     struct carry *c = ctx;
@@ -117,14 +147,17 @@ static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e
     struct err why = {0};
 
     name = name != NULL ? name + 1 : entry->path;
-    if (entry->directory || (!database && !has_later_history(c, entry->path, name))) {
+    bool marker = deletes_restored_file(c, entry, name);
+    if (entry->directory || (!database && !marker && !has_later_history(c, entry->path, name))) {
         return 0;
     }
     int r = backup_join(path, c->scratch, name, &why);
     r = r != 0 ? r
                : restore_entry(c->newest->dir == NULL ? &c->newest->source : NULL, c->tree, entry,
                                path, &why);
-    if (r == 0) {
+    if (r == 0 && marker) {
+        r = collect_deleted_file(c, path, name, &why);
+    } else if (r == 0) {
         r = database ? store_prepare_newer(path, c->undo_from_ms, &why)
                      : collect_erasures(c, path, entry->size, &why);
     }
@@ -228,6 +261,19 @@ static int erase_payloads(struct carry *c, struct err *e)
     return r != 0 ? r : closed;
 }
 
+static int mark_deleted_files(const struct carry *c, struct err *e)
+{
+    struct file_deletion deletion;
+    int r = 0;
+
+    for (size_t at = 0; r == 0 && at < c->deleted_files.len; at += sizeof deletion) {
+        memcpy(&deletion, c->deleted_files.ptr + at, sizeof deletion);
+        r = file_deletion_commit(c->data, &deletion, e);
+        c->out->carried.files++;
+    }
+    return r;
+}
+
 static int mark_unreviewed(const struct carry *c, struct err *e)
 {
     char text[sizeof e->text + 100];
@@ -270,6 +316,7 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
     }
     if (r == ERR_REFUSED) {
         buf_clear(&c.erased);
+        buf_clear(&c.deleted_files);
     }
     /* An incremental backup may hold a damaged database, which must not block the older ones. */
     if (r == ERR_REFUSED || (r == ERR_CORRUPT && has_intact_database(data))) {
@@ -278,8 +325,10 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
         r = 0;
     }
     r = r != 0 || c.erased.len == 0 ? r : erase_payloads(&c, e);
+    r = r != 0 ? r : mark_deleted_files(&c, e);
     r = r != 0 || out->unreviewed.code == 0 ? r : mark_unreviewed(&c, e);
     buf_free(&c.erased);
+    buf_free(&c.deleted_files);
     if (r == 0) {
         summary_read(data, c.database[0] != '\0' ? c.database : NULL, undo_from_ms < TIMEFMT_MS_END,
                      &out->summary);

@@ -25,6 +25,7 @@
 #include "backup/carry.h"
 #include "base/ensure.h"
 #include "events/parts/inventory.h"
+#include "files/package/file_deletion.h"
 #include "files/package/recheck.h"
 #include "history/journal/epoch.h"
 #include "os/bulk.h"
@@ -445,6 +446,9 @@ static int run(struct restore *t, const struct restore_options *options, struct 
     }
     if (r == 0) {
         r = carry_forward(t->data, t->newest, options->undo_from_ms, t->out, e);
+    }
+    if (r == 0) {
+        r = file_removal_resume_all(t->data, e);
     }
     if (r == 0 && t->source != NULL) {
         r = t->source->finish(t->source->ctx, t->data, e);

@@ -132,6 +132,7 @@ static const char *const lines[] = {
     "receipt \"$ID\"",
     "receipt \"$ID\" --signed >receipt.txt",
     "artifact \"$ID\" --wait 60",
+    "artifact delete \"$ID\"",
     "deliveries films --state retry_wait",
     "packages films",
     "park list",

@@ -6,8 +6,9 @@
 #include "os/os.h"
 #include "term/pause.h"
 
-#define NAME_WIDTH 10
-#define PAUSE_MS   250
+#define NAME_WIDTH    10
+#define PAUSE_MS      250
+#define DELETE_WAIT_S 60
 
 static bool waits;
 static uint64_t wait_s; /* 0: for as long as it takes */
@@ -176,10 +177,15 @@ static bool print_lines(struct slice artifact)
     }
     print_name("artifact");
     api_print(artifact, "{object_id}\n");
-    print_name("file");
-    api_print(artifact, "{filename} (project {project})\n");
-    print_accepted(artifact);
-    print_delivery(artifact);
+    bool deleted = has(artifact, "deleted_at");
+    if (deleted) {
+        print_line("deleted", artifact, "{deleted_at} (project {project})\n");
+        print_accepted(artifact);
+    } else {
+        print_line("file", artifact, "{filename} (project {project})\n");
+        print_accepted(artifact);
+        print_delivery(artifact);
+    }
     if (object_member(artifact, "local", &local)) {
         bool present = slice_eq(api_text(local, "present"), SLICE("true"));
         print_name("local");
@@ -190,7 +196,7 @@ static bool print_lines(struct slice artifact)
         print_purge(local);
         output_put(SLICE("\n"));
     }
-    if (has(artifact, "given_up")) {
+    if (has(artifact, "given_up") && !deleted) {
         print_line("given up", artifact, "yes\n");
     }
     if (has(artifact, "release")) {
@@ -266,6 +272,66 @@ static int run_release(struct command *c)
     return missed > 0 ? command_fail(c, EXIT_FAILED, "files not released: %zu", missed) : code;
 }
 
+static bool print_destination(struct slice deletion)
+{
+    struct slice destination, file;
+    if (!object_member(deletion, "destination", &destination)) {
+        return true;
+    }
+    output_put(SLICE("Tallyman deletes nothing at the destination. Remove these yourself"));
+    api_print(destination, has(destination, "location") ? ", in {location}:\n" : ":\n");
+    struct json_iter it = json_iter_array(api_text(destination, "files"));
+    while (json_next_element(&it, &file)) {
+        api_print(destination, "  {sink}: {identifier}/");
+        api_print(file, "{name}\n");
+    }
+    return true;
+}
+
+static int report_pending(struct command *c, struct slice deletion)
+{
+    struct slice cause = api_text(deletion, "last_error");
+    if (cause.len == 0) {
+        cause = SLICE("it may be waiting for a transfer, a backup or `tallyman verify`");
+    }
+    return command_fail(c, EXIT_FAILED,
+                        "the deletion is recorded but not finished: %.*s. The server continues; "
+                        "repeat the command to wait for it",
+                        (int)cause.len, cause.ptr);
+}
+
+/* Only the first response is sure to name the destination, so it is printed at once. */
+static int run_delete(struct command *c)
+{
+    uint64_t start = os_clock_mono_ns(), limit_s = waits ? wait_s : DELETE_WAIT_S;
+    struct client_answer response;
+    int code = command_send(c, &response);
+
+    if (code == EXIT_DONE && response.status == 202) {
+        code = command_print(c, buf_slice(&response.body));
+        (void)output_flush();
+    }
+    while (code == EXIT_DONE && response.status == 202 &&
+           (limit_s == 0 || (os_clock_mono_ns() - start) / NS_PER_S < limit_s)) {
+        client_answer_free(&response);
+        pause_ms(PAUSE_MS);
+        code = command_send(c, &response);
+    }
+    if (code == EXIT_DONE && response.status == 202) {
+        code = report_pending(c, buf_slice(&response.body));
+    } else if (code == EXIT_DONE && !c->json) {
+        output_printf("file %s deleted\n", *command_value(c, "object_id"));
+    }
+    client_answer_free(&response);
+    return code;
+}
+
+/* The commands of one verb share an option's variables. */
+static const struct arg_option delete_options[] = {
+    {"wait", ARG_SECONDS_MAYBE, &wait_s, "[SECONDS]", .min = 1, .max = 999999999, .given = &waits,
+     .help = "wait this long instead of 60 seconds, or without a limit"},
+    {0}};
+
 static const struct arg_option options[] = {
     {"wait", ARG_SECONDS_MAYBE, &wait_s, "[SECONDS]", .min = 1, .max = 999999999, .given = &waits,
      .help = "wait until it is verified or parked; exit code 1 unless it is verified"},
@@ -273,6 +339,9 @@ static const struct arg_option options[] = {
 
 const struct command_style artifact_styles[] = {
     {"get-artifact", .options = options, .run = run, .print = print_lines},
+    {"delete-artifact", .options = delete_options, .run = run_delete, .print = print_destination,
+     .help = "A deletion keeps the receipt, and prints what to remove at the destination.\n"
+             "It exits with 1 if the local data is not yet removed after the wait.\n"},
     {"release-artifacts", .run = run_release,
      .help = "OBJECT_IDS is one argument, with commas between the IDs.\n"
              "Exits with 1 unless every file is released or archived.\n"},

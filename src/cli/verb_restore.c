@@ -59,6 +59,12 @@ static void report_decisions(const struct restore_result *t, uint64_t undo_from_
                      (unsigned long long)t->newest, (long long)c->keys, (long long)c->ids,
                      (long long)c->events, (long long)c->payloads);
     }
+    if (c->files != 0) {
+        output_error(VERB,
+                     "deleted files carried forward: %lld; the server removes their data when it "
+                     "starts",
+                     (long long)c->files);
+    }
     if (c->public_keys + c->lost_keys != 0) {
         output_error(VERB,
                      "later public keys carried forward: %lld. Later service keys, grants and keys "
@@ -73,7 +79,7 @@ static void report_decisions(const struct restore_result *t, uint64_t undo_from_
                      "erasures and deletions from %s on are undone, except in an external "
                      "ClickHouse; repeat those that were intended",
                      time);
-    } else if (c->ids + c->events + c->payloads != 0) {
+    } else if (c->ids + c->events + c->payloads + c->files != 0) {
         output_error(VERB, "to undo erasures and deletions instead, restore with --undo-from TIME");
     }
     if (c->ids + c->events != 0) {

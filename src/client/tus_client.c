@@ -421,6 +421,10 @@ static enum step judge_delivery(struct tus_upload *u, const struct tus_answer *a
         (void)err_set(&u->err, ERR_REFUSED, "the server sent an invalid file status");
         return FAILED;
     }
+    if (json_member(buf_slice(&a->body), SLICE("deleted_at"), &cause)) {
+        (void)err_set(&u->err, ERR_REFUSED, "%.40s was deleted", u->session.object_id);
+        return FAILED;
+    }
     if (json_member(buf_slice(&a->body), SLICE("given_up"), &cause)) {
         return after_given_up(u);
     }

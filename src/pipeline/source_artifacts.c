@@ -7,7 +7,10 @@
 
 #include "files/package/deleted_project.h"
 #include "files/package/delivery_view_internal.h"
+#include "files/package/file_deletion.h"
+#include "files/package/given_up.h"
 #include "files/package/manifest_metadata.h"
+#include "os/file.h"
 #include "pipeline/source.h"
 #include "store/projects/control.h"
 
@@ -95,7 +98,7 @@ static int add_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
     }
     int r = delivery_view_take(row, &view, e);
     r = r != 0 ? r : deleted_project_check_file(page->all->data, view.project, view.accepted_at, e);
-    if (r == 0) {
+    if (r == 0 && !file_is_deleted(page->all->data, view.object_id)) {
         page_begin_item(page, "artifact.verified", slice_cstr(view.object_id),
                         view.verified_at * 1000);
         r = put_data(&page->text, page->all->data, &view, e);
@@ -146,8 +149,30 @@ static int read_page(struct page *page, struct err *e)
     return r;
 }
 
+static bool has_deleted_file(const struct page *page)
+{
+    char id[UPLOAD_ID_LEN + 1];
+    struct slice data;
+
+    if (os_is_missing(page->all->data, GIVEN_UP_FOLDER)) {
+        return false;
+    }
+    for (size_t i = 0; i < page->count; i++) {
+        const struct item *item = page_item(page, i);
+
+        if (json_member(slice_of(page->text.ptr + item->offset, item->size), SLICE("data"),
+                        &data) &&
+            json_member_text(data, SLICE("object_id"), id, sizeof id) &&
+            file_is_deleted(page->all->data, id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 const struct source artifacts_source = {.name = "artifacts",
                                         .scope = SCOPE_ARTIFACTS_READ,
                                         .head = read_head,
                                         .is_position = is_position,
-                                        .read = read_page};
+                                        .read = read_page,
+                                        .is_stale = has_deleted_file};

@@ -6,6 +6,7 @@
 #include "events/parts/guard.h"
 #include "files/package/delivery_index.h"
 #include "files/package/delivery_reader.h"
+#include "files/package/file_deletion.h"
 #include "files/package/kept_copies.h"
 #include "store/pipelines/pipelines.h"
 #include "store/pipelines/unsent.h"
@@ -267,6 +268,7 @@ void checks_stored(const char *data)
     }
     sqlite3_close(db[FILES]);
     store_reader_close(reader);
+    file_deletion_report(data);
     mutex_unlock(&lock);
     kept_copies_report(data);
 }

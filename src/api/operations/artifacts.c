@@ -15,6 +15,7 @@
 #include "files/ledger/ledger.h"
 #include "files/package/deleted_project.h"
 #include "files/package/delivery.h"
+#include "files/package/file_deletion.h"
 #include "files/package/given_up.h"
 #include "files/package/request.h"
 #include "files/upload/upload.h"
@@ -42,6 +43,7 @@ struct look {
     struct receipt receipt;
     struct delivery_view delivery;
     struct ledger_entry entry;
+    struct file_deletion deletion; /* zeroed unless it was deleted */
     char reason[UPLOAD_REASON_MAX];
     struct err e;
 };
@@ -110,6 +112,20 @@ static int read_delivery(struct look *l, struct delivery_look *views, struct err
     return r;
 }
 
+/* A deleted file shows only its receipt and project, even before the rest is removed. */
+static int read_deletion(struct look *l)
+{
+    int r = file_deletion_read(l->m->data, l->id, &l->deletion, &l->e);
+
+    if (r == 0) {
+        l->declared = true;
+        l->delivery = (struct delivery_view){0};
+        l->info.filename[0] = l->info.adopted[0] = '\0';
+        memcpy(l->info.project, l->deletion.project, sizeof l->info.project);
+    }
+    return r == ERR_NOT_FOUND ? 0 : r;
+}
+
 static int read_all(struct look *l, struct delivery_look *views)
 {
     struct err e;
@@ -141,7 +157,7 @@ static int read_all(struct look *l, struct delivery_look *views)
         (l->delivery.verified_at == 0 || l->retry_pending)) {
         paused_read(l->m->data, &l->paused);
     }
-    return r;
+    return r == 0 && l->given_up ? read_deletion(l) : r;
 }
 
 /* ---- telling ---- */
@@ -310,6 +326,9 @@ static void put_artifact(struct buf *b, const struct look *l)
     if (l->given_up) {
         jw_bool(b, "given_up", true);
     }
+    if (l->deletion.deleted_ms != 0) {
+        jw_time(b, "deleted_at", (int64_t)l->deletion.deleted_ms);
+    }
     if (l->delivery_unread) {
         jw_text(b, "delivery_error", SLICE(DELIVERY_FILE " cannot be read now"));
     }
@@ -454,7 +473,8 @@ static const struct field artifact[] = {
     FIELD(OBJECT, "delivery", "State, destination and package", .nullable = true),
     FIELD(TEXT, "delivery_error", "Why the delivery cannot be shown", .optional = true),
     FIELD(OBJECT, "adopted", "Where and when Canner delivered it", .optional = true),
-    FIELD(BOOL, "given_up", "True if the operator has given the file up", .optional = true),
+    FIELD(BOOL, "given_up", "True if the file was given up or deleted", .optional = true),
+    FIELD(TIME, "deleted_at", "When its deletion was requested", .optional = true),
     FIELD(OBJECT, "local", "The copy on this server"),
     FIELD(OBJECT, "release", "When it was released", .nullable = true),
     FIELD(OBJECT, "archive", "Null; an archived file gets 410 with record and archive",

@@ -15,6 +15,7 @@
 
 #include "base/log.h"
 #include "files/package/delivery.h"
+#include "files/package/file_deletion.h"
 #include "files/package/given_up.h"
 #include "files/package/package_internal.h"
 #include "files/package/request.h"
@@ -79,6 +80,9 @@ static int leave_request(struct call *call, enum request_kind kind, struct err *
         r = check_retry(m->data, id, &verified, e);
     }
     memcpy(request.object_id, id.ptr, UPLOAD_ID_LEN);
+    if (r == 0 && file_is_deleted(m->data, request.object_id)) {
+        return err_set(e, ERR_CONFLICT, "the file was deleted");
+    }
     if (r == 0 && given_up_has(m->data, request.object_id)) {
         return err_set(e, ERR_CONFLICT, "the file was given up; upload it with `tallyman put`");
     }
@@ -187,9 +191,12 @@ static int list_given_up(struct call *call, struct err *e)
     jw_array(call->out, "files");
     for (size_t at = 0; r == 0 && at < ids.len; at += UPLOAD_ID_LEN) {
         struct slice id = slice_of(ids.ptr + at, UPLOAD_ID_LEN);
+        char name[UPLOAD_ID_LEN + 1] = "";
         struct upload_info info;
 
-        if (after->given && slice_cmp(id, after->text) <= 0) {
+        memcpy(name, id.ptr, UPLOAD_ID_LEN);
+        if ((after->given && slice_cmp(id, after->text) <= 0) ||
+            file_is_deleted(call->m->data, name)) {
             continue;
         }
         bool known = call->m->uploads != NULL &&

@@ -4,6 +4,7 @@
 
 #include "files/ledger/ledger.h"
 #include "files/package/deleted_project.h"
+#include "files/package/file_deletion.h"
 #include "store/pipelines/pipelines.h"
 
 struct releasing {
@@ -73,6 +74,9 @@ static int find(struct call *call, struct slice id, struct err *e)
         return unknown(e);
     }
     memcpy(s->id, id.ptr, UPLOAD_ID_LEN);
+    if (file_is_deleted(call->m->data, s->id)) {
+        return unknown(e);
+    }
     int r = ledger_find(&s->ledger, s->id, &s->entry, e);
     if (r != 0 || s->entry.state != LEDGER_ABSENT) {
         return r != 0 ? r : ledger_check_owner(&s->ledger, &s->entry, s->project, e);

@@ -19,7 +19,7 @@ import {
   toastError,
 } from './components.js';
 import { destinationCard } from './destination.js';
-import { showDetails } from './dialog.js';
+import { ask, showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 import { bytes, count, number, relative } from './format.js';
 import { PAGE_ROWS, live, pagedTable, postButton } from './live.js';
@@ -50,6 +50,42 @@ function destinationPath({ sink, location, identifier, files }) {
   return sink === 's3' ? `${path} in ${location}` : `${location}/${path}`;
 }
 
+/** @param {Json | null | undefined} destination */
+const showDeletion = (destination) =>
+  showDetails('File deleted', [
+    h('p', {}, 'The server removes its data in the background, once any transfer has ended.'),
+    destination && [
+      h('p', {}, 'Tallyman deletes nothing at the destination. Remove these yourself:'),
+      destination.files.map((/** @type {Json} */ file) =>
+        h('p', {}, code(destinationPath({ ...destination, files: [file] }))),
+      ),
+    ],
+  ]);
+
+/** @param {Json} file */
+function askToDelete({ object_id: id, filename, delivery, adopted }) {
+  const unverified = !adopted && delivery?.state !== 'verified';
+  async function action() {
+    const query = { unverified };
+    showDeletion((await api(`/api/v1/artifacts/${id}`, { method: 'DELETE', query })).destination);
+  }
+  const confirm = unverified ? 'Delete unverified file' : 'Delete file';
+  ask(
+    { title: `Delete ${filename || 'this file'}?`, confirm, destructive: true, action },
+    h(
+      'p',
+      {},
+      'This removes its bytes, name and metadata from this server, and cannot be undone. ',
+      'The receipt and any delivered copy stay.',
+    ),
+    unverified && h('p', {}, 'It is not verified at its destination: this may be its only copy.'),
+  );
+}
+
+/** @param {Json} file */
+const canDelete = ({ accepted, deleted_at: deletedAt, project }) =>
+  accepted && !deletedAt && can('artifacts:delete') && (caller.project ?? project) === project;
+
 /** @param {string} id */
 async function showFile(id) {
   const found = await api(`/api/v1/artifacts/${encodeURIComponent(id)}`, { allow: 410 });
@@ -65,7 +101,10 @@ async function showFile(id) {
     local,
     release = record,
   } = record ?? found;
-  const receipt = accepted ? await api(`/api/v1/receipts/${objectId}`) : record?.receipt;
+  // A receipt is withheld until verification if the project asks for that.
+  const withheld = found.deleted_at ? 410 : 503;
+  const issued = accepted && (await api(`/api/v1/receipts/${objectId}`, { allow: withheld }));
+  const receipt = issued && !issued.error ? issued : record?.receipt;
   const save = () => download(`${objectId}.receipt.json`, new Blob([JSON.stringify(receipt)]));
   showDetails(
     filename || 'File',
@@ -74,6 +113,7 @@ async function showFile(id) {
         Project: project,
         Uploaded: upload && `${bytes(upload.offset)} of ${bytes(upload.length)}`,
         State: delivery && stateBadge(record ? 'verified' : delivery.state),
+        Deleted: found.deleted_at && time(found.deleted_at),
         Destination: delivery?.sink && code(destinationPath(delivery)),
         Error: delivery?.error,
         'Local copy': local?.present ? 'Kept' : 'Removed',
@@ -85,6 +125,7 @@ async function showFile(id) {
       receipt && h('h3', {}, 'Receipt'),
       receipt && jsonBlock(receipt),
     ],
+    canDelete(found) && button('Delete', () => askToDelete(found), 'danger'),
     receipt && button('Download receipt', save),
   );
 }

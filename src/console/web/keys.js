@@ -33,6 +33,7 @@ const SCOPES = {
   'deliveries:read': 'See file deliveries',
   'artifacts:write': 'Upload files',
   'artifacts:release': 'Release files',
+  'artifacts:delete': 'Delete files',
   'project:manage': 'Manage keys and settings',
 };
 

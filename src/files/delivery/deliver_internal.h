@@ -188,6 +188,11 @@ int deliver_merge_rule(const struct deliver *d, const char *project,
 /* deliver_request.c: does what the files in requests/ ask for, and removes them. */
 int deliver_requests(struct deliver *d, struct err *e) MUST_CHECK;
 
+/* deliver_delete.c: carries out a deletion and removes its request. ERR_NOT_READY: call it again,
+ * which a large file needs after until_ns. Other errors are those of the index. */
+int deliver_delete(struct deliver *d, const char *object_id, const char *request_path,
+                   uint64_t until_ns, struct err *e) MUST_CHECK;
+
 /* deliver_replan.c */
 enum deliver_replan_result {
     DELIVER_REPLAN_DONE,  /* replaced, or there was nothing to replace */

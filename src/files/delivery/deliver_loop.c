@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "files/delivery/deliver_internal.h"
 #include "files/package/delivery_schema.h"
+#include "files/package/given_up.h"
 #include "os/os.h"
 #include "store/paused.h"
 
@@ -138,6 +139,14 @@ static int begin(struct deliver_slot *s, struct err *e)
     s->step = step_of(s->work.task);
     s->first_ns = os_clock_mono_ns();
     ensure(s->step != NULL);
+    if (s->lane == DELIVERY_LANE_SEND) {
+        r = given_up_cancel_transfer(s->d->index, s->d->options->data, s->work.package_id, e);
+        if (r != 0) {
+            s->d->news = s->d->choose_now = true;
+            over(s);
+            return r < 0 ? r : 0;
+        }
+    }
     r = s->step->begin(s, &run, e);
     if (r < 0) {
         over(s);

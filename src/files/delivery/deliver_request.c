@@ -22,12 +22,14 @@
 #define EVERY_NS           (UINT64_C(60) * 1000000000) /* in case an event was lost */
 #define EVERY_UNWATCHED_NS (UINT64_C(5) * 1000000000)
 #define SOON_NS            UINT64_C(1000000000)
+#define DELETING_NS        (UINT64_C(250) * 1000000) /* of one pass, so that deliveries go on */
 #define TEMP_MS            UINT64_C(3600000)
 
 struct asking {
     struct deliver *d;
     struct err *e;
     int r;
+    uint64_t deleting_ns; /* spent in this pass */
 };
 
 static void path_of(const struct deliver *d, char path[DELIVER_PATH_BYTES], const char *name)
@@ -68,6 +70,7 @@ static int act(struct asking *a, const struct request *request)
         return 0; /* handled at the start */
     case REQUEST_REVIEWED:
         return recheck_review(a->d->index, deliver_now_ms(), a->e);
+    case REQUEST_DELETE:
     case REQUEST_KIND_COUNT:
         break;
     }
@@ -99,6 +102,24 @@ static bool ready_to_retry(struct deliver *d, const char *object_id)
     return result == DELIVER_REPLAN_DONE;
 }
 
+static int delete_file(struct asking *a, const char *object_id, const char *name)
+{
+    char path[DELIVER_PATH_BYTES];
+    uint64_t begun_ns = os_clock_mono_ns();
+    int r = ERR_NOT_READY;
+
+    if (a->deleting_ns < DELETING_NS) {
+        path_of(a->d, path, name);
+        r = deliver_delete(a->d, object_id, path, begun_ns + DELETING_NS, a->e);
+        a->deleting_ns += os_clock_mono_ns() - begun_ns;
+    }
+    if (r != ERR_NOT_READY) {
+        return r;
+    }
+    a->d->request_due_ns = begun_ns + (a->deleting_ns < DELETING_NS ? SOON_NS : 0);
+    return 0;
+}
+
 static int each(void *ctx, const char *name)
 {
     struct asking *a = ctx;
@@ -110,6 +131,10 @@ static int each(void *ctx, const char *name)
         return 0;
     }
     bool known = request_parse(name, &request);
+    if (known && request.kind == REQUEST_DELETE) {
+        a->r = delete_file(a, request.object_id, name);
+        return a->r < 0 ? 1 : 0;
+    }
     if (known && given_up_has(a->d->options->data, request.object_id)) {
         a->r = given_up_remove(a->d->index, a->d->options->data, request.object_id, a->e);
         a->d->news = a->d->choose_now = true;

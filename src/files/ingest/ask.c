@@ -134,7 +134,7 @@ static void ask_work(void *ctx, struct http_body *body)
     (void)body;
     op->given_up = op->head && given_up_has(op->a->options.data, op->holder.id);
     if (op->given_up) { /* a client that resumes must start a new upload */
-        outcome_fail(&op->out, ERR_GONE, "the file was given up; upload it again");
+        outcome_fail(&op->out, ERR_GONE, "the file was given up or deleted; upload it again");
         return;
     }
     int r = op->brief ? 0 : registry_hold(&op->a->registry, &op->holder, &seen);

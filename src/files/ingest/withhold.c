@@ -1,10 +1,11 @@
 /* With the project setting receipt_after = verified, an accepted upload looks one byte short of
  * complete until delivery.sqlite says that it is verified. Every response passes through here.
  *
- * Only a purge, which follows verification, removes the .info of an accepted upload. If the .info
- * or the index cannot be read for now, the receipt is withheld. */
+ * Only a purge, which follows verification, or a deletion removes the .info of an accepted upload.
+ * If the .info or the index cannot be read for now, the receipt is withheld. */
 #include "files/ingest/internal.h"
 #include "files/package/delivery.h"
+#include "files/package/file_deletion.h"
 #include "os/os.h"
 
 #define WAIT_NS      UINT64_C(25000000000) /* below the usual timeouts of proxies */
@@ -31,7 +32,8 @@ static bool wait_until_verified(const struct op *op)
     int pause_ms = PAUSE_MS_MIN;
 
     while (may_wait && !verified && os_clock_mono_ns() < end_ns &&
-           !uploads_stopping(op->a->uploads)) {
+           !uploads_stopping(op->a->uploads) &&
+           !file_is_deleted(op->a->options.data, op->out.receipt.object_id)) {
         (void)os_poll_in(-1, pause_ms);
         pause_ms = pause_ms * 2 < PAUSE_MS_MAX ? pause_ms * 2 : PAUSE_MS_MAX;
         verified = is_verified(op);
@@ -40,12 +42,33 @@ static bool wait_until_verified(const struct op *op)
     return verified;
 }
 
+/* The receipt would tell the sender that the file has reached its destination. */
+static void withhold_if_deleted_unverified(struct op *op)
+{
+    struct file_deletion deletion;
+    struct err e = {0};
+
+    if (file_deletion_read(op->a->options.data, op->out.receipt.object_id, &deletion, &e) != 0 ||
+        deletion.receipt_withheld) {
+        op->out = (struct outcome){0};
+        op->location = false;
+        outcome_fail(&op->out, ERR_GONE, "the file was deleted before it was verified");
+    }
+}
+
 void withhold_receipt(struct op *op)
 {
     struct outcome *out = &op->out;
     uint64_t size = out->receipt.size_bytes;
 
-    if (!out->accepted || !(op->has_info ? op->info.withhold_receipt : op->info_unreadable)) {
+    if (!out->accepted || (op->has_info && !op->info.withhold_receipt)) {
+        return;
+    }
+    if (file_is_deleted(op->a->options.data, out->receipt.object_id)) {
+        withhold_if_deleted_unverified(op);
+        return;
+    }
+    if (!op->has_info && !op->info_unreadable) {
         return;
     }
     bool waits = op->awaits_receipt && out->code == 0;

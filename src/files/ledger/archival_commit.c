@@ -6,6 +6,7 @@
 #include "files/ledger/archival.h"
 #include "files/ledger/eligible.h"
 #include "files/package/delivery_reader.h"
+#include "files/package/file_deletion.h"
 #include "os/os.h"
 #include "store/pipelines/pipelines.h"
 
@@ -66,6 +67,9 @@ static int commit_record(void *ctx, const struct ledger_record *record, struct e
 {
     struct commit *c = ctx;
 
+    if (file_is_deleted(c->ledger->data, record->object_id)) {
+        return 0; /* it has no proof either, but keeps its receipt */
+    }
     if (strcmp(c->package_id, record->package_id) != 0) {
         memcpy(c->package_id, record->package_id, sizeof c->package_id);
         c->archive = should_archive(c, e);

@@ -3,6 +3,7 @@
 #include "files/ledger/archival.h"
 #include "files/ledger/eligible.h"
 #include "files/package/delivery_reader.h"
+#include "files/package/file_deletion.h"
 #include "os/os.h"
 #include "store/pipelines/pipelines.h"
 #include "json/writer.h"
@@ -97,7 +98,7 @@ static int put_package(struct selection *s, const char *package_id, struct err *
 static int add_package(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct selection *s = ctx;
-    char id[DELIVERY_PACKAGE_LEN + 1];
+    char id[DELIVERY_PACKAGE_LEN + 1], object_id[UPLOAD_ID_LEN + 1];
     int64_t files = sqlite3_column_int64(row, 1);
     size_t before = s->lines.len;
 
@@ -105,6 +106,10 @@ static int add_package(void *ctx, struct sqlite3_stmt *row, struct err *e)
     int r = eligibility_check(&s->eligibility, id, files, e);
     if (r <= 0 || s->eligibility.verified_at * 1000 > s->request->verified_by_ms) {
         return r < 0 ? r : 0;
+    }
+    delivery_reader_take(object_id, sizeof object_id, db_column(row, 2));
+    if (file_is_deleted(s->ledger->data, object_id)) { /* it is alone in its package */
+        return 0;
     }
     r = s->count_only ? 0 : put_package(s, id, e);
     if (r == ERR_NOT_FOUND || r == ERR_CORRUPT) {
@@ -123,7 +128,7 @@ static int select_records(struct selection *s, bool count_only, struct err *e)
     s->count_only = count_only;
     s->records = 0;
     return sql_each(s->ledger->db,
-                    "SELECT package_id, count(*) FROM releases WHERE chain = ?1"
+                    "SELECT package_id, count(*), min(object_id) FROM releases WHERE chain = ?1"
                     " AND released_ms <= ?2 AND length(package_id) = 64 GROUP BY package_id",
                     SQL_ARGS(SQL_CSTR(s->request->chain), SQL_INT(s->request->released_by_ms)),
                     add_package, s, e);

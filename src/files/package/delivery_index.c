@@ -51,6 +51,7 @@
 
 #define INDEX_CACHE_KIB 4096
 #define INDEX_BUSY_MS   5000 /* readers end soon, and nobody waits here */
+#define WAL_BUSY_MS     100
 #define PATH_BYTES      4200
 
 static const char *const texts[INDEX_STATEMENT_COUNT] = {
@@ -78,7 +79,8 @@ static int set_up(struct delivery_index *ix, struct err *e)
         r = check_whole(ix->db, e);
     }
     if (r == 0) {
-        r = db_exec(ix->db, "PRAGMA journal_mode=WAL", e);
+        /* Freed pages are zeroed, because they may hold the name of a file that is deleted. */
+        r = db_exec(ix->db, "PRAGMA journal_mode=WAL; PRAGMA secure_delete=ON", e);
     }
     if (r == 0) {
         r = delivery_schema_forward(ix->db, version, e);
@@ -200,6 +202,16 @@ void delivery_index_close(struct delivery_index *ix)
     }
     sqlite3_close(ix->db);
     free(ix);
+}
+
+int delivery_index_empty_wal(struct delivery_index *ix, struct err *e)
+{
+    sqlite3_busy_timeout(ix->db, WAL_BUSY_MS);
+    int rc = sqlite3_wal_checkpoint_v2(ix->db, "main", SQLITE_CHECKPOINT_TRUNCATE, NULL, NULL);
+    int r = rc == SQLITE_OK ? 0 : store_err(e, ix->db, "checkpoint " DELIVERY_FILE);
+
+    sqlite3_busy_timeout(ix->db, INDEX_BUSY_MS);
+    return rc == SQLITE_BUSY ? err_set(e, ERR_NOT_READY, DELIVERY_FILE " is being read") : r;
 }
 
 int delivery_index_restart(struct delivery_index *ix, int64_t now_ms, struct err *e)

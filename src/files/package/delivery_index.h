@@ -23,6 +23,9 @@ int delivery_index_put_aside(const char *data, struct err *e) MUST_CHECK;
 /* At the start of the process: what was being sent was interrupted, so that all of its files may be
  * there, and what is parked has its person's attention: both are due now. */
 int delivery_index_restart(struct delivery_index *ix, int64_t now_ms, struct err *e) MUST_CHECK;
+/* Checkpoints and truncates the WAL, which holds earlier versions of deleted rows. ERR_NOT_READY
+ * while a reader needs them. */
+int delivery_index_empty_wal(struct delivery_index *ix, struct err *e) MUST_CHECK;
 
 /* ---- reconciliation with receipts/ ---- */
 /* Many additions may share a transaction; what is inside is lost together. */

@@ -6,6 +6,7 @@
 
 #include "files/package/delivery_index_internal.h"
 #include "files/package/delivery_reader.h"
+#include "files/package/file_deletion.h"
 #include "files/package/package_internal.h"
 #include "files/upload/upload_internal.h"
 #include "os/file.h"
@@ -20,19 +21,54 @@ bool given_up_has(const char *data, const char *object_id)
     return os_stat(path, &(struct os_stat){0}) == 0;
 }
 
-int given_up_commit(const char *data, const char *object_id, struct err *e)
+int given_up_lock(const char *data, int *fd, struct err *e)
 {
     char folder[PACKAGE_PATH_BYTES];
 
     package_path(folder, data, GIVEN_UP_FOLDER);
     int r = os_mkdir_exist_ok(folder, UPLOAD_DIR_MODE);
+    *fd = r != 0 ? r : os_open(folder, O_RDONLY | O_DIRECTORY, 0);
+    r = *fd < 0 ? *fd : os_flock(*fd, LOCK_EX);
+    return r != 0 ? err_os(e, r, "lock", folder) : 0;
+}
+
+void given_up_unlock(int fd)
+{
+    if (fd >= 0) {
+        (void)os_close(fd);
+    }
+}
+
+int given_up_write(const char *data, const char *object_id, struct slice content, struct err *e)
+{
+    char folder[PACKAGE_PATH_BYTES], temp[PACKAGE_PATH_BYTES], path[PACKAGE_PATH_BYTES];
+
+    package_path(folder, data, GIVEN_UP_FOLDER);
+    int r = os_mkdir_exist_ok(folder, UPLOAD_DIR_MODE);
     r = r != 0 ? r : os_sync_dir(data);
-    return r != 0 ? err_os(e, r, "create", folder) : os_replace_in(folder, object_id, SLICE(""), e);
+    if (r != 0) {
+        return err_os(e, r, "create", folder);
+    }
+    package_path(temp, data, GIVEN_UP_FOLDER "/.new");
+    (void)snprintf(path, sizeof path, "%s/" GIVEN_UP_FOLDER "/%s", data, object_id);
+    return upload_commit_file(temp, path, folder, content, e);
+}
+
+int given_up_commit(const char *data, const char *object_id, struct err *e)
+{
+    int lock, r = given_up_lock(data, &lock, e);
+
+    if (r == 0 && file_is_deleted(data, object_id)) {
+        r = err_set(e, ERR_CONFLICT, "the file was deleted");
+    }
+    r = r != 0 ? r : given_up_write(data, object_id, SLICE(""), e);
+    given_up_unlock(lock);
+    return r;
 }
 
 struct membership {
     char package_id[DELIVERY_PACKAGE_LEN + 1]; /* "": none */
-    bool verified;
+    bool verified, merged;
 };
 
 static int read_membership(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -42,6 +78,7 @@ static int read_membership(void *ctx, struct sqlite3_stmt *row, struct err *e)
     (void)e;
     delivery_reader_take(m->package_id, sizeof m->package_id, db_column(row, 0));
     m->verified = sqlite3_column_int(row, 1) != 0;
+    m->merged = sqlite3_column_int(row, 2) != 0;
     return 0;
 }
 
@@ -66,29 +103,90 @@ static int delete_rows(struct delivery_index *ix, const char *package_id, const 
     return r;
 }
 
-int given_up_remove(struct delivery_index *ix, const char *data, const char *object_id,
-                    struct err *e)
+/* The tables of current activity can quote the file's name. The deliverer fills them again. */
+static int forget_activity(struct delivery_index *ix, const char *package_id, struct err *e)
+{
+    for (struct index_hold *h = ix->hold; h < ix->hold + DELIVERY_HOLDS_MAX; h++) {
+        if (strcmp(h->package_id, package_id) == 0) {
+            (void)snprintf(h->text, sizeof h->text, "the delivery of a deleted file had failed");
+        }
+    }
+    int r = sql_run(ix->db, "DELETE FROM running WHERE package_id = ?1",
+                    SQL_ARGS(SQL_TEXT(slice_cstr(package_id))), e);
+    return r != 0 ? r : db_exec(ix->db, "DELETE FROM holds", e);
+}
+
+static int remove_member(struct delivery_index *ix, const char *data, const char *object_id,
+                         bool caller_has_package, struct err *e)
 {
     static const char *const tails[] = {DELIVERY_PAYLOAD_TAIL, DELIVERY_MANIFEST_TAIL,
                                         DELIVERY_PLAN_TAIL};
     char name[DELIVERY_SOURCE_MAX];
     struct membership m = {.package_id = ""};
     int r = sql_each(ix->db,
-                     "SELECT package_id, d.state IS 'verified' FROM package_members"
+                     "SELECT package_id, d.state IS 'verified', packager IS 'mergewarc'"
+                     " FROM package_members LEFT JOIN packages USING (package_id)"
                      " LEFT JOIN deliveries d USING (package_id) WHERE object_id = ?1",
                      SQL_ARGS(SQL_TEXT(slice_cstr(object_id))), read_membership, &m, e);
     bool packaged = m.package_id[0] != '\0';
+    bool deleted_alone = packaged && !m.merged && file_is_deleted(data, object_id);
 
-    if (r != 0 || m.verified) {
+    if (r != 0 || (m.verified && !deleted_alone)) {
         return r;
     }
-    if (packaged && index_in_progress(ix, m.package_id)) {
+    if (packaged && !caller_has_package && index_in_progress(ix, m.package_id)) {
         return err_set(e, ERR_NOT_READY, "its package is in progress");
     }
     r = delete_rows(ix, m.package_id, object_id, e);
+    if (r == 0 && deleted_alone) {
+        return forget_activity(ix, m.package_id, e);
+    }
     for (size_t i = 0; r == 0 && packaged && i < sizeof tails / sizeof *tails; i++) {
         package_name(name, "", m.package_id, tails[i]);
         r = os_remove_in(data, name, e);
     }
     return r != 0 || !packaged ? r : package_sync_folder(data, e);
+}
+
+int given_up_remove(struct delivery_index *ix, const char *data, const char *object_id,
+                    struct err *e)
+{
+    return remove_member(ix, data, object_id, false, e);
+}
+
+struct deleted_member {
+    const char *data;
+    char object_id[UPLOAD_ID_LEN + 1];
+    bool found;
+};
+
+static int find_deleted(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct deleted_member *member = ctx;
+
+    (void)e;
+    delivery_reader_take(member->object_id, sizeof member->object_id, db_column(row, 0));
+    member->found = file_is_deleted(member->data, member->object_id);
+    return member->found;
+}
+
+/* A deletion that takes the lock after this sees the sealed package, and names its destination. */
+int given_up_cancel_transfer(struct delivery_index *ix, const char *data, const char *package_id,
+                             struct err *e)
+{
+    struct deleted_member member = {.data = data};
+
+    if (os_is_missing(data, GIVEN_UP_FOLDER)) {
+        return 0;
+    }
+    int lock, r = given_up_lock(data, &lock, e);
+    given_up_unlock(lock);
+    r = r != 0 ? r
+               : sql_each(ix->db, "SELECT object_id FROM package_members WHERE package_id = ?1",
+                          SQL_ARGS(SQL_TEXT(slice_cstr(package_id))), find_deleted, &member, e);
+    if (r != 0 || !member.found) {
+        return r;
+    }
+    r = remove_member(ix, data, member.object_id, true, e);
+    return r != 0 ? r : 1;
 }

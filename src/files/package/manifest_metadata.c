@@ -122,7 +122,7 @@ int manifest_metadata_keep(const char *data, const char *package_id, const char 
     char temp[PACKAGE_PATH_BYTES], path[PACKAGE_PATH_BYTES], folder[PACKAGE_PATH_BYTES];
     int r = read_info(data, "uploads", object_id, &json, &info, e);
 
-    if (r == 0 && put_field(&field, slice_cstr(info.metadata))) {
+    if (r == 0 && (info.parts.count > 0 || put_field(&field, slice_cstr(info.metadata)))) {
         (void)snprintf(temp, sizeof temp, "%s/proofs/" PROOF_TEMP "%s" PROOF_TAIL, data,
                        package_id);
         (void)snprintf(path, sizeof path, "%s/proofs/%s.info", data, object_id);

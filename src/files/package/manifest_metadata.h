@@ -13,7 +13,8 @@ int manifest_metadata_add(struct buf *manifest, const char *data, const char *ob
                           struct err *e) MUST_CHECK;
 /* True if `manifest` equals `plain`, the output of delivery_manifest_put, apart from the field. */
 bool manifest_metadata_extends(struct slice manifest, struct slice plain);
-/* Before a purge, copies ID.info durably to proofs/ if it has such keys. Can be repeated. */
+/* Before a purge, copies ID.info durably to proofs/ if it has such keys, or parts that a deletion
+ * must find. Can be repeated. */
 int manifest_metadata_keep(const char *data, const char *package_id, const char *object_id,
                            struct err *e) MUST_CHECK;
 /* Appends a comma and the field, even if it is empty. With ERR_CORRUPT, its value is null. */

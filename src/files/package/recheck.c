@@ -16,8 +16,8 @@
     " AND next_attempt_ms = " INDEX_RESTORED_UNCONFIRMED
 #define WAS_MISSING "instr(purge_error, '" KEPT_MISSING "') = 1"
 
-static const struct request restored = {REQUEST_ALL_FILES, REQUEST_RESTORED};
-static const struct request reviewed = {REQUEST_ALL_FILES, REQUEST_REVIEWED};
+static const struct request restored = {REQUEST_ALL_FILES, .kind = REQUEST_RESTORED};
+static const struct request reviewed = {REQUEST_ALL_FILES, .kind = REQUEST_REVIEWED};
 
 int recheck_request(const char *data, int64_t *files, struct err *e)
 {

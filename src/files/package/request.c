@@ -48,6 +48,7 @@ bool request_parse(const char *name, struct request *out)
         !upload_id_ok(slice_of(name, UPLOAD_ID_LEN))) {
         return false;
     }
+    *out = (struct request){0};
     memcpy(out->object_id, name, UPLOAD_ID_LEN);
     out->object_id[UPLOAD_ID_LEN] = '\0';
     for (int kind = 0; kind < REQUEST_KIND_COUNT; kind++) {
@@ -127,7 +128,7 @@ int request_put(const char *data, const struct request *request, struct err *e)
         return r;
     }
     if (os_stat(path, &st) != 0) {
-        r = os_list(folder, count_one, &n);
+        r = request->ignores_limit ? 0 : os_list(folder, count_one, &n);
         if (r != 0) {
             return r > 0 ? err_set(e, ERR_OVERLOADED,
                                    "too many requests are pending; check that tallyman deliver is "

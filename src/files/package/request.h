@@ -18,10 +18,11 @@
 #define REQUEST_ALL_FILES "00000000000000000000000000000000" /* in place of an object ID */
 
 /* X(symbol, the end of the name) */
-#define REQUEST_KINDS(X)                        \
-    X(RETRY, "retry")                           \
-    X(RESTORED, "restored") /* see recheck.h */ \
-    X(REVIEWED, "reviewed") /* see recheck.h */ \
+#define REQUEST_KINDS(X)                              \
+    X(RETRY, "retry")                                 \
+    X(DELETE, "delete")     /* see file_deletion.h */ \
+    X(RESTORED, "restored") /* see recheck.h */       \
+    X(REVIEWED, "reviewed") /* see recheck.h */       \
     X(IDENTITY, "identity") /* send it as it is, though its project merges */
 enum request_kind {
 #define X(sym, name) REQUEST_##sym,
@@ -33,6 +34,7 @@ enum request_kind {
 struct request {
     char object_id[UPLOAD_ID_LEN + 1];
     enum request_kind kind;
+    bool ignores_limit; /* it resumes acknowledged work, so REQUESTS_MAX does not apply */
 };
 
 /* Leaves the request, durably; makes the folder where it is missing. Blocks on the disk; any thread

@@ -17,6 +17,7 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "files/package/file_deletion.h"
 #include "files/package/purge.h"
 #include "files/verify/verify_parts.h"
 #include "os/os.h"
@@ -190,6 +191,18 @@ static int check_bytes(struct artifact_run *a, const struct receipt *receipt)
     return r == 0 ? check_info(a, receipt) : r;
 }
 
+static int check_marker(struct artifact_run *a, const char *id)
+{
+    struct file_deletion deletion;
+    struct err e = {0};
+    int r = file_deletion_read(a->data, id, &deletion, &e);
+    if (r == ERR_CORRUPT) {
+        artifact_tell(a, ARTIFACT_KIND_RECEIPT, "receipt %s: %s", id, e.text);
+        return 0;
+    }
+    return r == 0 || r == ERR_NOT_FOUND ? 0 : err_set(a->e, r, "%s", e.text);
+}
+
 static int see_receipt(struct artifact_run *a, const char *name)
 {
     char id[UPLOAD_ID_LEN + 1];
@@ -212,7 +225,7 @@ static int see_receipt(struct artifact_run *a, const char *name)
     a->out->receipts++;
     int given_up = artifact_is_given_up(a, id);
     if (given_up != 0) {
-        return given_up < 0 ? given_up : 0;
+        return given_up < 0 ? given_up : check_marker(a, id);
     }
     if (r == ERR_CORRUPT) {
         artifact_tell(a, ARTIFACT_KIND_RECEIPT, "receipt %s: %s", id, e.text);

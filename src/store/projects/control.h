@@ -26,6 +26,7 @@
     X(ARTIFACTS_READ, "artifacts:read")       \
     X(ARTIFACTS_WRITE, "artifacts:write")     \
     X(ARTIFACTS_RELEASE, "artifacts:release") \
+    X(ARTIFACTS_DELETE, "artifacts:delete")   \
     X(PROJECTS_ADMIN, "projects:admin")       \
     X(PROJECT_MANAGE, "project:manage")       \
     X(REPORTS_WRITE, "reports:write")         \
@@ -53,7 +54,7 @@ enum scope {
 #define SCOPES_INSTANCE \
     (SCOPE_INSTANCE_ADMIN | SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE | SCOPE_METRICS_READ)
 #define SCOPES_CROSS_PROJECT (SCOPE_PROJECTS_ADMIN | SCOPE_ARTIFACTS_READ)
-#define SCOPES_TEXT_SIZE     288
+#define SCOPES_TEXT_SIZE     320
 /* Joins the names of the scopes in out, and returns out. */
 const char *scopes_text(unsigned scopes, const char *separator, char out[SCOPES_TEXT_SIZE]);
 const char *scope_name(enum scope_index i);

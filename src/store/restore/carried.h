@@ -10,7 +10,7 @@
 #define UNREVIEWED_FILE "restore-unreviewed"
 
 struct carried {
-    int64_t keys, events, ids, payloads, public_keys;
+    int64_t keys, events, ids, payloads, files, public_keys;
     int64_t lost_keys;   /* later keys and grants that are not carried forward */
     int64_t corrections; /* these are only counted, since their content is in ClickHouse */
 };

@@ -20,14 +20,14 @@ from contract import Contract
 from waiting import HANG_SECONDS, wait_for
 
 PROJECT_SCOPES = {"events:write", "events:read", "events:edit", "query:read", "artifacts:release", "project:manage",
-                  "deliveries:read", "artifacts:write", "reports:read", "reports:write"}
+                  "deliveries:read", "artifacts:write", "artifacts:delete", "reports:read", "reports:write"}
 IMPLIED = {"projects:admin": {"project:manage", "deliveries:read"}, "artifacts:read": {"deliveries:read"}}
 SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write", "metrics:read"}
 
 # The exceptions to "a key opens only its own project". Each filtered operation needs its own isolation test.
 PUBLIC = {"get-openapi", "get-artifact", "create-session"}
 FILTERED = {"list-projects", "list-deliveries", "query-artifacts", "release-artifacts", "withdraw-release",
-            "create-console-link", "get-session", "delete-session"}
+            "delete-artifact", "create-console-link", "get-session", "delete-session"}
 CROSS_PROJECT = {"create-project", "get-status", "retry-artifact", "send-artifact-alone"}
 
 

@@ -115,7 +115,7 @@ def test_the_export_continues_after_its_last_manifest(upgraded, proxy, workdir):
 def test_released_operations_fields_and_metrics_exist(upgraded):
     support.wait_for_engine(upgraded.start())
     assert_contains(support.metric_types(upgraded), RELEASED["metrics"], "metrics")
-    later_scopes = {"metrics:read", "reports:read", "reports:write"}
+    later_scopes = {"metrics:read", "reports:read", "reports:write", "artifacts:delete"}
     assert interface.breaking_changes(RELEASED["operations"], interface.operations(upgraded), later_scopes) == []
 
 

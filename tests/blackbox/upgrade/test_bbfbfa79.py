@@ -48,7 +48,7 @@ def check_work_finishes(site, released):
     assert not holders(site.server.data, ["device-2"])
 
 
-def check_interface(server, released, later_scopes=("reports:write",)):
+def check_interface(server, released, later_scopes=("reports:write", "artifacts:delete")):
     assert_contains(support.metric_types(server), released["metrics"], "metrics")
     assert interface.breaking_changes(released["operations"], interface.operations(server), later_scopes) == []
     changes = {command: piped_output.difference(piped_output.run(server, command.format(**released)), output,
@@ -78,7 +78,7 @@ def check_summaries_are_rewritten(server):
 def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded):
     site = open_whole(upgraded, Site, RELEASED)
     check_summaries_are_rewritten(upgraded)
-    check_interface(upgraded, RELEASED, {"reports:read", "reports:write"})
+    check_interface(upgraded, RELEASED, {"reports:read", "reports:write", "artifacts:delete"})
     check_work_finishes(site, RELEASED)
     check_history_continues(upgraded)
     check_status_fields(site, RELEASED)

@@ -41,7 +41,7 @@ def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgra
     delivered = support.delivered_files(workdir)
     site = open_whole(upgraded, Site, RELEASED)
     if not upgraded.is_restored:
-        check_interface(upgraded, RELEASED, later_scopes=())
+        check_interface(upgraded, RELEASED, later_scopes=("artifacts:delete",))
     check_work_finishes(site, RELEASED)
     check_status_fields(site, RELEASED)
     check_the_waiting_file_is_delivered(upgraded, delivered)
