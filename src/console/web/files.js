@@ -54,12 +54,10 @@ function destinationPath({ sink, location, identifier, files }) {
 const showDeletion = (destination) =>
   showDetails('File deleted', [
     h('p', {}, 'The server removes its data in the background, once any transfer has ended.'),
-    destination && [
-      h('p', {}, 'Tallyman deletes nothing at the destination. Remove these yourself:'),
-      destination.files.map((/** @type {Json} */ file) =>
-        h('p', {}, code(destinationPath({ ...destination, files: [file] }))),
-      ),
-    ],
+    destination && h('p', {}, 'Nothing is deleted at the destination. Remove these yourself:'),
+    ...(destination?.files ?? []).map((/** @type {Json} */ file) =>
+      h('p', {}, code(destinationPath({ ...destination, files: [file] }))),
+    ),
   ]);
 
 /** @param {Json} file */
