@@ -58,12 +58,12 @@ def started(server: Server) -> Iterator[float]:
             process.terminate()
 
 
-def clone(data: pathlib.Path, original: str) -> list[str]:
+def clone(data: pathlib.Path, original: str, files: int = FILES) -> list[str]:
     """Copies one purged file's receipt, proof and rows under new ids, which is far faster than delivering them."""
     [path] = (data / "proofs").iterdir()
     proof, receipt = path.read_text(), (data / "receipts" / f"{original}.json").read_text()
     facts = json.loads(receipt)
-    ids = [os.urandom(16).hex() for _ in range(FILES - 1)]
+    ids = [os.urandom(16).hex() for _ in range(files - 1)]
     with contextlib.closing(sqlite3.connect(data / "delivery.sqlite")) as db, db:
         db.executescript("PRAGMA cache_size=-500000; CREATE TEMP TABLE clones(object, package)")
         for name in ids:
