@@ -262,6 +262,45 @@ test('an archived file is counted, and found with its receipt', async () => {
   assert.deepEqual(JSON.parse(await downloaded('Download receipt')), receipt);
 });
 
+test('a file is deleted after a question, and its delivered copies are named', async () => {
+  await click('Close');
+  fs.writeFileSync(`${work}/private.txt`, 'private');
+  const { object_id: id } = JSON.parse(await server.cli('put', 'media', `${work}/private.txt`, '--verified'));
+  await click('private.txt');
+  await click('Delete');
+  await audit('delete-file');
+  await click('Cancel');
+  assert.equal((await server.api(`/api/v1/artifacts/${id}`)).filename, 'private.txt');
+  await click('private.txt');
+  await click('Delete');
+  await click('Delete file');
+  await see('Remove these yourself', dialog);
+  await audit('deleted-file');
+  const [file, manifest] = await dialog.locator('code').allTextContents();
+  assert.equal(fs.readFileSync(file, 'utf8'), 'private');
+  assert.match(fs.readFileSync(manifest, 'utf8'), /private\.txt/);
+  await click('Close');
+  await page.getByRole('button', { name: 'private.txt' }).waitFor({ state: 'detached' });
+  await page.getByLabel('Object ID').fill(id);
+  await click('Find');
+  await see('Deleted', dialog);
+  assert.equal(await dialog.getByRole('button', { name: 'Delete' }).count(), 0);
+});
+
+test('deleting an unverified file warns that it may be the only copy', async () => {
+  await click('Close');
+  await server.cli('sinks', 'pause');
+  fs.writeFileSync(`${work}/unsent.txt`, 'unsent');
+  const { object_id: id } = JSON.parse(await server.cli('put', 'media', `${work}/unsent.txt`));
+  await click('unsent.txt');
+  await click('Delete');
+  await see('its only copy', dialog);
+  await click('Delete unverified file');
+  await see('File deleted', dialog);
+  await until('the bytes are gone', async () => !(await server.api(`/api/v1/artifacts/${id}`)).local.present);
+  await server.cli('sinks', 'resume');
+});
+
 test('a pipeline shows its dead letters, which can be retried', async () => {
   const url = `http://127.0.0.1:${receiver.address().port}`;
   await open('projects/shop/pipelines');

@@ -13,6 +13,7 @@ from access_kit import bearer, message, program, sdk_client, tool_call, use_tool
 from capture_kit import Door
 from conftest import batch, free_port, tallyman, verify
 from contract import Contract
+from deleted_files import Files
 from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -413,6 +414,16 @@ def test_invalid_settings_stop_the_server(issuer, workdir):
                          ("https public_url", [*valid, "--public-url", "http://tallyman.example"])]:
         result = tallyman("serve", "--data", workdir / "data", "--listen", "127.0.0.1:0", "--no-engine", *flags)
         assert result.returncode == 2 and cause in result.stderr, result.stderr
+
+
+def test_an_access_token_deletes_files_where_it_has_a_grant(api, workdir):
+    projects = [Files(api.server, workdir) for _ in range(3)]
+    for files, scope in zip(projects, ("artifacts:delete", "artifacts:delete", "deliveries:read"), strict=True):
+        api.grant(scope, files.name)
+    token = api.custom_token(scope="artifacts:delete deliveries:read")
+    statuses = [files.ask(files.verified(), f"?project={files.name}", token).status for files in projects]
+    assert statuses == [202, 202, 403]
+    assert projects[2].ask(projects[2].verified(), key=token).status == 404
 
 
 def test_an_access_token_creates_uploads_where_it_has_a_grant(api, workdir):

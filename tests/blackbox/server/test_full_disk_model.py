@@ -3,10 +3,10 @@
 Random steps run until an upload is refused. Then three things must hold:
 
 1. Capture has worked after every step.
-2. Every accepted file is delivered, although nobody makes room.
+2. Every accepted file is delivered unless it was deleted, although nobody makes room.
 3. Once the data is deleted or has expired, uploads and both kinds of backup work again.
 
-Only the model's consumer removes delivered copies, and a failed backup leaves the last one intact.
+Only the model removes delivered copies, and a failed backup leaves the last one intact.
 SEEDS="7 8" selects the seeds of the slow test. Odd seeds use ext4, and multiples of five run the embedded engine.
 A seed fixes the choices but not the timing, so a failure prints its steps.
 """
@@ -36,6 +36,7 @@ class Model:
         self.backed_up = set()
         self.files = {}       # project -> {ID of an accepted file: its size in MiB}
         self.consumed = {}    # project -> bytes that the consumer has removed
+        self.collected = set()  # the folders that it has removed
         self.unfinished = []  # (project, ID, size in MiB)
         self.refused = False
         for _ in range(rng.randint(1, 2)):
@@ -109,8 +110,28 @@ class Model:
         for path in self.copies(project):
             self.consumed[project] += path.stat().st_size
             shutil.rmtree(path.parent)
+            self.collected.add(path.parent.name)
         assert self.consumed[project] == sum(len(warc(mib)) for mib in self.files[project].values())
         return True
+
+    def delete_file(self):
+        """As an application does it, at the destination too. Only a merged file may be refused."""
+        project = self.any_project()
+        if not self.files[project]:
+            return None
+        id = self.rng.choice(list(self.files[project]))
+        result = self.site.cli("artifact", "delete", id, "--unverified", "--yes", "--wait", check=None)
+        if result.returncode != 0:
+            assert "merged package" in result.stderr, result.stderr
+            return id, "merged"
+        assert not (self.site.server.data / "uploads" / id).exists()
+        size, delivered = len(warc(self.files[project].pop(id))), self.site.destinations[project] / id
+        if id in self.collected:
+            self.consumed[project] -= size
+        elif delivered.exists():
+            assert f"directory: {id}/" in result.stdout
+            shutil.rmtree(delivered)
+        return id, "deleted"
 
     def delete_file_project(self):
         project = self.any_project()
@@ -150,14 +171,14 @@ class Model:
     def fill(self):
         weights = {self.upload: 8, self.begin_upload: 2, self.finish_upload: 2, self.backup: 3, self.pause: 2,
                    self.resume: 1, self.restart: 1.5, self.consume: 1, self.set_retention: 0.5,
-                   self.delete_file_project: 0.5, self.delete_event_project: 0.5}
+                   self.delete_file: 2, self.delete_file_project: 0.5, self.delete_event_project: 0.5}
         for step in self.rng.choices(list(weights), list(weights.values()), k=STEPS):
             if not self.refused:
                 self.run(step)
         self.run(self.pause)  # or delivery might keep up forever
         while self.unfinished:
             self.run(self.finish_upload)
-        for step in self.rng.sample([self.restart, self.backup, self.consume], 2):
+        for step in *self.rng.sample([self.restart, self.backup, self.consume], 2), self.delete_file:
             self.upload_until_refused()
             self.run(step)
         self.upload_until_refused()
