@@ -128,6 +128,7 @@ static const char *const lines[] = {
 
     "Files:",
     "put films reel-1.mov reel-2.mov",
+    "put films reel-3.mov --meta user=42",
     "resume",
     "receipt \"$ID\"",
     "receipt \"$ID\" --signed >receipt.txt",

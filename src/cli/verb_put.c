@@ -10,6 +10,7 @@
 #include "cli/verbs.h"
 #include "client/client.h"
 #include "client/put_list.h"
+#include "client/put_metadata.h"
 #include "client/tus_job.h"
 #include "term/args.h"
 #include "term/interrupt.h"
@@ -30,6 +31,17 @@ static bool check_names(struct tus_job *j, struct args *args)
         return true;
     }
     return false;
+}
+
+static bool take_metadata(struct tus_job *j, const struct arg_texts *options)
+{
+    struct err e = {0};
+
+    if (put_metadata_encode(options, j->metadata, &e) != 0) {
+        output_error(VERB, "--meta: %s", e.text);
+        return false;
+    }
+    return true;
 }
 
 /* Returns how many receipts were printed. With j->defer, appends the files to *later instead. */
@@ -190,12 +202,15 @@ int verb_put(int argc, char **argv)
 {
     struct tus_job job;
     struct args args;
+    struct arg_texts metadata = {0};
     int code = EXIT_USAGE;
     tus_job_init(&job, VERB);
     const struct arg_option options[] = {
         OPTION_TEXT("project", &job.project, "ID", "the project, instead of the argument PROJECT"),
         OPTION_TEXT("filename", &job.filename, "NAME",
                     "file name to declare (default: the local name; \"\" for none)"),
+        {"meta", ARG_TEXTS, &metadata, "KEY=VALUE",
+         .help = "upload metadata for every file; can be repeated"},
         OPTION_SWITCH("verified", &job.verified,
                       "print each receipt only once its file is verified at the destination"),
         TUS_JOB_OPTIONS(job),
@@ -222,7 +237,8 @@ int verb_put(int argc, char **argv)
         .operands_min = 1,
         .operands_max = ARGS_OPERANDS_MAX};
     if (args_begin(&verb, argc, argv, &args, &code)) {
-        code = check_names(&job, &args) ? output_close(VERB, run(&job, &args)) : EXIT_USAGE;
+        bool valid = check_names(&job, &args) && take_metadata(&job, &metadata);
+        code = valid ? output_close(VERB, run(&job, &args)) : EXIT_USAGE;
     }
     tus_job_free(&job);
     return code;

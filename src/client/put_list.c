@@ -13,6 +13,7 @@
 
 #define FORMAT_TAG   "tallyman put list 1"
 #define VERIFIED_TAG "tallyman put list 2" /* the same format, from put --verified */
+#define METADATA_TAG "tallyman put metadata"
 #define KEY_LEN      (PUT_KEY_SIZE - 1)
 
 struct list {
@@ -93,6 +94,9 @@ int put_list_save(const char *dir, const struct tus_session *target, struct slic
     struct sha256 hash;
     struct os_stat st;
 
+    if (target->metadata[0] != '\0') {
+        put_input_append(&text, METADATA_TAG, target->metadata);
+    }
     buf_put(&text, target->verified ? VERIFIED_TAG : FORMAT_TAG, sizeof FORMAT_TAG);
     put_input_append(&text, target->server, target->project);
     for (const char *file, *filename; put_input_next(&files, &file, &filename);) {
@@ -111,10 +115,30 @@ int put_list_save(const char *dir, const struct tus_session *target, struct slic
     return r;
 }
 
+/* Reads the fields that precede the files. */
+static bool list_read_header(struct list *l)
+{
+    const char *tag, *metadata = "", *server, *project;
+
+    if (strcmp(l->rest.ptr, METADATA_TAG) == 0 && !put_input_next(&l->rest, &tag, &metadata)) {
+        return false;
+    }
+    l->file.verified = slice_starts(l->rest, slice_of(VERIFIED_TAG, sizeof VERIFIED_TAG));
+    if (!l->file.verified && !slice_starts(l->rest, slice_of(FORMAT_TAG, sizeof FORMAT_TAG))) {
+        return false;
+    }
+    l->rest = slice_from(l->rest, sizeof FORMAT_TAG);
+    if (!put_input_next(&l->rest, &server, &project)) {
+        return false;
+    }
+    (void)snprintf(l->file.server, sizeof l->file.server, "%s", server);
+    (void)snprintf(l->file.project, sizeof l->file.project, "%s", project);
+    return snprintf(l->file.metadata, sizeof l->file.metadata, "%s", metadata) <= TUS_METADATA_MAX;
+}
+
 /* False if the list is unreadable or damaged. Call list_close in either case. */
 static bool list_open(struct list *l, const char *dir, const char *key)
 {
-    const char *server, *project;
     struct os_stat st;
 
     *l = (struct list){.text.limit = PUT_LIST_BYTES_MAX};
@@ -125,16 +149,8 @@ static bool list_open(struct list *l, const char *dir, const char *key)
         os_pread_full(l->kept.fd, l->text.ptr, st.size, 0) != (int64_t)st.size) {
         return false;
     }
-    l->rest = slice_from(slice_of(l->text.ptr, st.size), sizeof FORMAT_TAG);
-    l->file.verified = memcmp(l->text.ptr, VERIFIED_TAG, sizeof VERIFIED_TAG) == 0;
-    if (l->text.ptr[st.size - 1] != '\0' ||
-        (!l->file.verified && strcmp(l->text.ptr, FORMAT_TAG) != 0) ||
-        !put_input_next(&l->rest, &server, &project)) {
-        return false;
-    }
-    (void)snprintf(l->file.server, sizeof l->file.server, "%s", server);
-    (void)snprintf(l->file.project, sizeof l->file.project, "%s", project);
-    return true;
+    l->rest = slice_of(l->text.ptr, st.size);
+    return l->text.ptr[st.size - 1] == '\0' && list_read_header(l);
 }
 
 static void list_close(struct list *l)

@@ -3,7 +3,10 @@
  * KEY.list in the session directory holds NUL-terminated fields: a format tag, the server, the
  * project, then a path and an upload name for each file. It never changes, and the process that
  * works on it holds a lock. An accepted file's session is renamed to KEY.done and kept while an
- * unfinished list names the file, so that uploading it again only fetches its receipt. */
+ * unfinished list names the file, so that uploading it again only fetches its receipt.
+ *
+ * The list of a command with --meta begins with two more fields: another tag and the metadata.
+ * Releases that would upload the files without it cannot read such a list. */
 #ifndef CLIENT_PUT_LIST_H
 #define CLIENT_PUT_LIST_H
 

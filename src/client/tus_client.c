@@ -518,6 +518,9 @@ static void put_metadata(struct buf *out, const struct tus_session *s)
         buf_put_cstr(out, ",filename ");
         base64_put(out, slice_cstr(s->filename), BASE64_STANDARD_PADDED);
     }
+    if (s->metadata[0] != '\0') {
+        buf_printf(out, ",%s", s->metadata);
+    }
     buf_put_char(out, '\0');
 }
 

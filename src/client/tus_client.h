@@ -22,6 +22,7 @@
 #define TUS_ID_MAX          256
 #define TUS_PATH_MAX        4096
 #define TUS_FILENAME_MAX    1024
+#define TUS_METADATA_MAX    6144 /* leaves room for the reserved keys in the server's 8,192 */
 #define TUS_RECEIPT_MAX     8192
 
 /* ---- a file and its digest: tus_client_hash.c ---- */
@@ -53,6 +54,7 @@ struct tus_session {
     char object_id[TUS_ID_MAX];
     char project[TUS_ID_MAX];
     char filename[TUS_FILENAME_MAX + 1]; /* "": none */
+    char metadata[TUS_METADATA_MAX + 1]; /* further pairs of Upload-Metadata; "": none */
     char checksum[TUS_CHECKSUM_LEN + 1];
     uint64_t size_bytes;
     bool verified; /* the receipt is withheld until the delivery is verified */
@@ -68,8 +70,8 @@ struct tus_kept {
  * ~/.local/state/tallyman/uploads. Makes it (0700) when it is missing and `make` says so.
  * ERR_USAGE: no home to be found, or the name is too long; ERR_IO. */
 int tus_session_dir(struct buf *out, const char *given, bool make, struct err *e) MUST_CHECK;
-/* The name that a session for this server, file, project, filename and checksum has; a NUL at its
- * end. */
+/* The name that a session for this server, file, project, filename, checksum and metadata has; a
+ * NUL at its end. */
 #define TUS_SESSION_NAME_LEN (32 + sizeof ".json" - 1)
 void tus_session_name(const struct tus_session *s, char out[TUS_SESSION_NAME_LEN + 1]);
 /* Writes DIR/NAME (0600) by temp, sync, rename and sync of the directory. ERR_IO, ERR_NO_SPACE,

@@ -76,6 +76,7 @@ void tus_session_name(const struct tus_session *s, char out[TUS_SESSION_NAME_LEN
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
         sha256_add(&h, fields[i], strlen(fields[i]) + 1);
     }
+    sha256_add(&h, s->metadata, strlen(s->metadata)); /* without any, older sessions are found */
     sha256_end(&h, digest);
     hex_encode(out, digest, 16);
     memcpy(out + 32, ".json", sizeof ".json");
@@ -99,6 +100,9 @@ static void put_session(struct buf *b, const struct tus_session *s)
     put_text(b, "project", s->project);
     if (s->filename[0] != '\0') {
         put_text(b, "filename", s->filename);
+    }
+    if (s->metadata[0] != '\0') {
+        put_text(b, "metadata", s->metadata);
     }
     put_text(b, "checksum", s->checksum);
     jw_uint(b, "size_bytes", s->size_bytes);
@@ -218,6 +222,8 @@ static bool parse_session(struct slice object, struct tus_session *s)
            take_text(object, SLICE("project"), s->project, sizeof s->project) &&
            (!json_member(object, SLICE("filename"), &value) ||
             take_bytes(object, "filename", s->filename, sizeof s->filename)) &&
+           (!json_member(object, SLICE("metadata"), &value) ||
+            take_text(object, SLICE("metadata"), s->metadata, sizeof s->metadata)) &&
            take_text(object, SLICE("checksum"), s->checksum, sizeof s->checksum) &&
            slice_starts(slice_cstr(s->checksum), prefix) &&
            hex_decode(digest, slice_from(slice_cstr(s->checksum), prefix.len), BLAKE3_LEN) &&

@@ -234,6 +234,7 @@ bool tus_job_target(const struct tus_job *j, const struct client *c, struct tus_
 {
     const char *data = j->target.data != NULL ? j->target.data : config_default_data();
     *s = (struct tus_session){.verified = j->verified};
+    memcpy(s->metadata, j->metadata, sizeof s->metadata);
     bool ok = c->socket_path != NULL
                   ? tus_job_absolute(data, s->server)
                   : snprintf(s->server, sizeof s->server, "%s", c->base) < (int)sizeof s->server;

@@ -18,6 +18,8 @@ struct tus_job {
     struct buf dir;            /* where sessions are; empty: none are kept */
     struct buf deferred_files; /* as put_input_append writes them */
     size_t deferred_count;     /* those that still await their second call */
+
+    char metadata[TUS_METADATA_MAX + 1]; /* put --meta, encoded */
 };
 
 #define TUS_JOB_RETRY_S 600
@@ -48,7 +50,7 @@ bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const ch
 void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e);
 /* The same as tus_job_put for an entry of a saved list, which names its own server and project. */
 bool tus_job_put_listed(struct tus_job *j, const struct tus_session *file);
-/* Clears *s and sets its server, project and `verified`. False if one is too long. */
+/* Clears *s and sets its server, project, metadata and `verified`. False if one is too long. */
 bool tus_job_target(const struct tus_job *j, const struct client *c, struct tus_session *s);
 /* Goes on with the upload of a session. False: the reason is on standard error. */
 bool tus_job_resume(struct tus_job *j, const char *session);

@@ -18,10 +18,10 @@ def sender(workdir):
     return Sender(workdir)
 
 
-def interrupt_third_of_six(sender, fake, number=signal.SIGKILL):
+def interrupt_third_of_six(sender, fake, number=signal.SIGKILL, options=()):
     files = [sender.file(f"f{n}", b"content %d" % n) for n in range(6)]
     fake.faults = [("PATCH", Tweak(lambda reply: reply))] * 2 + [("PATCH", Stall(2))]
-    with sender.start("put", "--project", "demo", *fake.options, *files) as process:
+    with sender.start("put", "--project", "demo", *fake.options, *options, *files) as process:
         try:
             wait_for(lambda: any(len(upload.data) == 2 for upload in list(fake.uploads.values())))
         finally:
@@ -42,6 +42,36 @@ def test_resume_finishes_the_list(sender):
         result = sender.run("resume", cwd="/")
     assert (result.returncode, len(receipts(result))) == (0, 3)
     assert_each_stored_once(sender, fake, files)
+
+
+@pytest.mark.parametrize("expired", [False, True])
+def test_resume_keeps_the_metadata(sender, expired):
+    with FakeTus() as fake:
+        files, _ = interrupt_third_of_six(sender, fake, options=["--meta", "user=Zoë", "--meta", "note=a=b, c"])
+        if expired:
+            fake.uploads.popitem()
+        assert sender.run("resume").returncode == 0
+    assert_each_stored_once(sender, fake, files)
+    assert [(u.metadata["user"].decode(), u.metadata["note"]) for u in fake.accepted] == [("Zoë", b"a=b, c")] * 6
+
+
+def test_other_metadata_makes_another_upload(sender):
+    with FakeTus() as fake:
+        files, _ = interrupt_third_of_six(sender, fake, options=["--meta=user=1"])
+        assert sender.put(fake, "--meta=user=2", *files).returncode == 0
+        assert sender.put(fake, "--meta=user=1", *files).returncode == 0
+    assert sorted(upload.metadata["user"] for upload in fake.accepted) == [b"1"] * 6 + [b"2"] * 6
+    assert sender.left() == []
+
+
+def test_invalid_metadata_is_refused_before_any_upload(sender):
+    with FakeTus() as fake:
+        for pairs, cause in [(["user"], b"KEY=VALUE"), (["=1"], b"KEY=VALUE"), (["a,b=1"], b"visible ASCII"),
+                             (["a\nb=1"], b"visible ASCII"), (["é=1"], b"visible ASCII"), (["project=x"], b"reserved"),
+                             (["a=1", "a=2"], b"twice"), (["abc=" + "x" * 4605, "b="], b"exceed 6144")]:
+            result = sender.put(fake, *(f"--meta={pair}" for pair in pairs), sender.file("f"))
+            assert result.returncode == 2 and cause in result.stderr
+    assert not fake.uploads
 
 
 def test_resume_restarts_an_expired_upload(sender):
