@@ -14,6 +14,7 @@
 #include "files/target/internet_archive_internal.h"
 #include "store/destination/destination.h"
 #include "store/destination/settings.h"
+#include "store/destination/upload_folder.h"
 #include "json/canon.h"
 #include "json/write.h"
 
@@ -89,6 +90,12 @@ static void accepted_there(const struct delivery_plan *p)
     buf_free(&headers);
 }
 
+static void same_for_every_key(struct buf *out, struct slice value, struct slice key)
+{
+    (void)key;
+    buf_put_slice(out, value);
+}
+
 static void packaged(const struct artifact_sink *to, struct slice filename)
 {
     static struct delivery_plan plan, again;
@@ -153,6 +160,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         return 0;
     }
     stored(&to);
+    r = upload_folder_fill(&to, same_for_every_key, filename, &e);
+    ensure(r == 0);
     packaged(&to, filename);
     return 0;
 }

@@ -510,7 +510,7 @@ static const struct field settings[] = {
     SETTING(TEXT, "credentials_file", "A file on the server's host with the S3 or Archive keys",
             .path = true),
     SETTING(TEXT, "identifier",
-            "Template for the folder or item, with {{PROJECT}}, {{OBJECT_ID}}, {{DATE}} and others",
+            "Template for the folder or item, with {{OBJECT_ID}}, {{UPLOAD.KEY}} and others",
             .placeholder = "TEMPLATE"),
     SETTING(TEXT, "remote_name",
             "Template for the file's name at the destination; {{FILENAME}} if unset",

@@ -10,12 +10,14 @@
 #include <stdlib.h>
 
 #include "base/log.h"
+#include "files/delivery/deliver_folder.h"
 #include "files/delivery/deliver_internal.h"
 #include "files/package/deleted_project.h"
 #include "files/package/package_load.h"
 
 #define REGROUPED       (PACKAGE_STOPPED + 1)
 #define WAY_OUT_RECEIPT "restore the receipt file, then: tallyman park retry ID"
+#define WAY_OUT_INFO    "restore the .info file, then: tallyman park retry ID; or: park give-up ID"
 
 /* ---- the build ---- */
 
@@ -82,6 +84,13 @@ static int place(void *ctx, struct artifact_sink *out, struct err *e)
     int r = deleted_project_check_file(s->d->options->data, a->project, a->accepted_at, e);
 
     r = r != 0 ? r : artifact_sink_read(s->d->options->data, slice_cstr(a->project), out, e);
+    if (r != 0) {
+        return r;
+    }
+    r = deliver_folder_fill(s->d->uploads, a->object_id, s->work.members.count > 0, out, e);
+    if (r == ERR_CORRUPT) {
+        s->build.way_out = WAY_OUT_INFO;
+    }
     return r == 0 ? sink_known(out->sink, e) : r;
 }
 

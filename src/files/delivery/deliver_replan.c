@@ -4,6 +4,7 @@
  * replaces an outdated plan (artifact/package/replan.c has the steps). The request file is removed
  * only afterwards, so a crash repeats the replacement. */
 #include "base/log.h"
+#include "files/delivery/deliver_folder.h"
 #include "files/delivery/deliver_internal.h"
 #include "files/package/deleted_project.h"
 #include "files/package/replan.h"
@@ -24,6 +25,9 @@ static int revise(struct deliver *d, const struct delivery_work *work, struct de
     }
     if (r == 0) {
         r = artifact_sink_read(d->options->data, slice_cstr(first.project), &settings, e);
+    }
+    if (r == 0) {
+        r = deliver_folder_fill(d->uploads, first.object_id, work->plan.members > 0, &settings, e);
     }
     if (r == 0) {
         r = delivery_plan_revise(&work->plan, &first, &settings, out, e);

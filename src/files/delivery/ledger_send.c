@@ -6,6 +6,7 @@
 
 #include "os/os.h"
 #include "store/destination/destination.h"
+#include "store/destination/upload_folder.h"
 
 #define NAME_SUFFIX ".{{FILENAME}}"
 
@@ -19,15 +20,18 @@ int ledger_plan(const struct ledger_part *part, const char *project, const struc
 {
     struct delivery_artifact file = {.size_bytes = part->bytes.len,
                                      .accepted_at = part->created_ms / 1000};
+    struct artifact_sink named = *to;
 
     memcpy(file.object_id, part->digests.blake3, UPLOAD_ID_LEN);
     memcpy(file.checksum, part->digests.blake3, sizeof file.checksum);
     (void)snprintf(file.project, sizeof file.project, "%s", project);
     (void)snprintf(file.filename, sizeof file.filename, "%s", part->name);
-    int r = delivery_plan_begin(out, &file, to, e);
+    int r = upload_folder_fill_shared(&named, e);
+    if (r == 0) {
+        r = delivery_plan_begin(out, &file, &named, e);
+    }
     if (r == 0 && strstr(out->file[0].name, part->name) == NULL) {
         /* The template drops the name. Without it the part would pass for one more upload. */
-        struct artifact_sink named = *to;
         size_t len = strlen(named.remote_name);
 
         if (len + sizeof NAME_SUFFIX > sizeof named.remote_name) {

@@ -31,6 +31,15 @@ bool manifest_metadata_next(struct slice *header, struct slice *key, struct slic
     return key->len > 0;
 }
 
+void manifest_metadata_put_value(struct buf *out, struct slice header, struct slice key)
+{
+    for (struct slice name, value; manifest_metadata_next(&header, &name, &value);) {
+        if (slice_eq(name, key)) {
+            (void)base64_put_decoded(out, value, BASE64_STANDARD_PADDED);
+        }
+    }
+}
+
 /* Writes nothing and returns false if the uploader sent no keys of its own. */
 static bool put_field(struct buf *out, struct slice header)
 {

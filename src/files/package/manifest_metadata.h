@@ -8,6 +8,8 @@
 
 /* Takes the next key and base64 value from a header that was validated when it arrived. */
 bool manifest_metadata_next(struct slice *header, struct slice *key, struct slice *value);
+/* Appends the decoded value of `key` in such a header, if it has one. */
+void manifest_metadata_put_value(struct buf *out, struct slice header, struct slice key);
 /* Adds the field to the output of delivery_manifest_put, if the upload has such keys. */
 int manifest_metadata_add(struct buf *manifest, const char *data, const char *object_id,
                           struct err *e) MUST_CHECK;

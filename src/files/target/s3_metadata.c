@@ -1,22 +1,11 @@
 /* An uploader's metadata is never a reason to refuse a file that already has its receipt. */
 #include "files/target/s3_metadata.h"
 
-#include "base/base64.h"
 #include "base/log.h"
 #include "files/package/manifest_metadata.h"
 #include "store/destination/template.h"
 #include "json/read.h"
 #include "json/write.h"
-
-/* Appends a value of an Upload-Metadata header, which was validated when it arrived. */
-static void put_upload_value(struct buf *out, struct slice header, struct slice key)
-{
-    for (struct slice name, value; manifest_metadata_next(&header, &name, &value);) {
-        if (slice_eq(name, key)) {
-            (void)base64_put_decoded(out, value, BASE64_STANDARD_PADDED);
-        }
-    }
-}
 
 static bool add(struct s3_attributes *out, struct slice name, struct slice value)
 {
@@ -39,7 +28,7 @@ int s3_metadata_of(const struct artifact_job *job, struct s3_attributes *out, st
             continue;
         }
         if (template_upload_key(raw, &key)) {
-            put_upload_value(&value, job->upload_metadata, key);
+            manifest_metadata_put_value(&value, job->upload_metadata, key);
         } else {
             json_unescape(raw, &value);
         }

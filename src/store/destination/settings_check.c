@@ -20,6 +20,7 @@
 #include "net/s3_attributes.h"
 #include "store/destination/destination.h"
 #include "store/destination/settings.h"
+#include "store/destination/upload_folder.h"
 #include "json/read.h"
 
 #define OBJECT_ID  "0123456789abcdef0123456789abcdef"
@@ -152,15 +153,20 @@ static int check_members(const struct artifact_sink *to, struct err *e)
 
 static int check_placeholders(const char *member, struct slice text, struct err *e)
 {
-    struct slice bad;
+    struct slice bad, key;
 
     if (template_known(text, &bad)) {
         return 0;
     }
+    if (template_upload_key(bad, &key)) {
+        return say(e, member,
+                   "{{UPLOAD.KEY}} works only in identifier, or as a whole value of S3 metadata");
+    }
     return err_set(
         e, ERR_INVALID_PROJECT,
         "artifacts.%.100s: %.*s is not a placeholder; valid ones are {{PROJECT}}, {{OBJECT_ID}}, "
-        "{{PACKAGE_ID}}, {{PACKAGE_ID_SHORT}}, {{FILENAME}}, {{PACKAGE_FILENAME}} and {{DATE}}",
+        "{{PACKAGE_ID}}, {{PACKAGE_ID_SHORT}}, {{FILENAME}}, {{PACKAGE_FILENAME}}, {{DATE}} "
+        "and, in identifier, {{UPLOAD.KEY}}",
         member, bad.len > 40 ? 40 : (int)bad.len, bad.ptr);
 }
 
@@ -302,7 +308,7 @@ static int check_sample(const struct artifact_sink *to, struct slice identifier,
     return r < 0 ? err_set(e, r, "artifacts.metadata.%.250s", why.text) : 0;
 }
 
-int settings_check(const struct artifact_sink *to, struct slice project, struct err *e)
+static int check_templates(const struct artifact_sink *to, struct slice project, struct err *e)
 {
     const unsigned own =
         1u << TEMPLATE_OBJECT_ID | 1u << TEMPLATE_PACKAGE_ID | 1u << TEMPLATE_PACKAGE_ID_SHORT;
@@ -312,11 +318,8 @@ int settings_check(const struct artifact_sink *to, struct slice project, struct 
         slice_cstr(to->remote_name[0] != '\0' ? to->remote_name : SETTINGS_REMOTE_NAME);
     char longest[DELIVERY_FILENAME_MAX], merged[SETTINGS_MERGED_NAME_MAX];
     struct template_values v;
-    int r = check_members(to, e);
+    int r = check_placeholders("identifier", identifier, e);
 
-    if (r == 0) {
-        r = check_placeholders("identifier", identifier, e);
-    }
     if (r == 0) {
         r = check_placeholders("remote_name", remote_name, e);
     }
@@ -338,4 +341,15 @@ int settings_check(const struct artifact_sink *to, struct slice project, struct 
         r = check_sample(to, identifier, remote_name, &v, e);
     }
     return r;
+}
+
+int settings_check(const struct artifact_sink *to, struct slice project, struct err *e)
+{
+    struct artifact_sink filled = *to;
+    int r = check_members(to, e);
+
+    if (r == 0) {
+        r = upload_folder_check(&filled, e);
+    }
+    return r == 0 ? check_templates(&filled, project, e) : r;
 }

@@ -86,22 +86,25 @@ bool template_known(struct slice text, struct slice *bad)
     return true;
 }
 
-bool template_upload_key(struct slice text, struct slice *key)
+size_t template_upload_prefix(struct slice text, struct slice *key)
 {
     const struct slice start = SLICE("{{UPLOAD.");
+    size_t end = start.len;
 
-    if (!slice_starts(text, start) || text.len < start.len + 3 ||
-        !braces(text, text.len - 2, '}')) {
-        return false;
+    if (!slice_starts(text, start)) {
+        return 0;
     }
-    *key = slice_of(text.ptr + start.len, text.len - start.len - 2);
-    for (size_t i = 0; i < key->len; i++) {
-        char c = key->ptr[i];
-        if (c <= ' ' || c > '~' || strchr("{},\"\\", c) != NULL) {
-            return false;
-        }
+    while (end < text.len && text.ptr[end] > ' ' && text.ptr[end] <= '~' &&
+           strchr("{},\"\\", text.ptr[end]) == NULL) {
+        end++;
     }
-    return true;
+    *key = slice_of(text.ptr + start.len, end - start.len);
+    return key->len > 0 && braces(text, end, '}') ? end + 2 : 0;
+}
+
+bool template_upload_key(struct slice text, struct slice *key)
+{
+    return text.len > 0 && template_upload_prefix(text, key) == text.len;
 }
 
 bool template_date(int64_t seconds, char out[TEMPLATE_DATE_LEN + 1])

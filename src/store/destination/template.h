@@ -44,6 +44,8 @@ unsigned template_uses(struct slice text);
 /* True when every "{{" in it begins a placeholder; else *bad is where it does not, up to and with
  * the next "}}". */
 bool template_known(struct slice text, struct slice *bad);
+/* The length of the {{UPLOAD.KEY}} that the text begins with, or 0. */
+size_t template_upload_prefix(struct slice text, struct slice *key);
 /* True if the whole text is {{UPLOAD.KEY}}. It stays in the plan, and the s3 sink replaces it with
  * that value of the upload's metadata. */
 bool template_upload_key(struct slice text, struct slice *key);

@@ -16,6 +16,7 @@ from artifact_world import BODY, TUS, Reply
 from conftest import SCRATCH, Server
 from file_delivery import NAMES, FileDelivery
 from real_minio import S3Relay, credentials_file
+from test_upload_folders import hashed, put
 from waiting import HANG_SECONDS, wait_for
 
 TWO_PARTS = (64 << 20) + 1
@@ -189,6 +190,15 @@ def test_the_content_type_and_chosen_metadata_are_passed_on(world, size):
     for bad in ["content-type=png"], ["a=1", "a=2"], ["a=x{{UPLOAD.a}}"], ["x-amz-meta-a=1"], ["x-amz-acl=private"]:
         flags = [f"--metadata={text}" for text in bad]
         assert "artifacts.metadata." in world.server.cli("project", "set", project.name, *flags, check=1).stderr
+
+
+def test_folders_are_named_from_the_upload(world):
+    project = world.s3_project("--require-key", "--identifier=team={{UPLOAD.team}}/{{UPLOAD.user}}",
+                               "--remote-name={{OBJECT_ID}}")
+    file = put(world, project, "team=red", "user=../blue")
+    world.wait_state(file, "verified")
+    key = f"team=red/{hashed('../blue')}/{file.id}"
+    assert world.bucket.keys("") == [key, key + ".manifest.jsonl"]
 
 
 def test_https_to_a_plain_port_is_named(world):
