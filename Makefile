@@ -3,6 +3,7 @@
 #   make            release binary build/tallyman
 #   make run        set up the machine, build, start the server, load real data
 #   make run-cluster                       an SDK sends events through a takeover and a stopped shard
+#   make run-upload-app                    a web application with uploads (examples/upload-app)
 #   make test       set up the machine, build, run the quick tests (docs/internals/testing.md)
 #   make test-integration                  also the costly tests, sanitizers, linters, real SDKs and servers
 #   make test-full  also exhaustive fault sweeps, power cuts, mutants and benchmark checks
@@ -298,7 +299,7 @@ deb:
 compiled-in:
 	@echo $(if $(BLAKE3_OBJ),$(BLAKE3_DIR)/blake3.c) $(if $(LLHTTP_OBJ),$(LLHTTP_DIR)/llhttp.c)
 
-.PHONY: run run-cluster test test-integration test-full test-clients bench sabotage power tidy clean format
+.PHONY: run run-cluster run-upload-app test test-integration test-full test-clients bench sabotage power tidy clean format
 run:
 	@scripts/run
 run-cluster:
@@ -307,6 +308,12 @@ run-cluster:
 	@scripts/engine
 	@scripts/npm-install build/capture-demo examples/capture-demo
 	@scripts/run-cluster $(B)/tallyman
+run-upload-app:
+	@scripts/setup run
+	@$(MAKE) -s -j"$$(nproc)" $(B)/tallyman
+	@scripts/npm-install build/upload-app examples/upload-app
+	@TALLYMAN='$(B)/tallyman' APP_DATA="$${APP_DATA:-build/app-data}" \
+	    exec build/upload-app/node_modules/node/bin/node --disable-warning=ExperimentalWarning build/upload-app/start.mjs
 test:
 	@scripts/test --tier $(or $(TIER),quick)
 test-integration:

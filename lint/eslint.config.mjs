@@ -17,7 +17,7 @@ export default [
     },
   },
   ...defineConfig({ files: ['**/*.ts', '**/*.mts'], extends: [typescript.configs.recommended] }),
-  { ignores: ['src/**'], languageOptions: { globals: globals.node } },
+  { ignores: ['src/**', 'examples/*/page.mjs'], languageOptions: { globals: globals.node } },
   // Tests and benchmarks contain functions that run in a page.
-  { files: ['src/**', 'tests/**', 'bench/**'], languageOptions: { globals: globals.browser } },
+  { files: ['src/**', 'examples/*/page.mjs', 'tests/**', 'bench/**'], languageOptions: { globals: globals.browser } },
 ];

@@ -30,6 +30,7 @@ import './tus_node.mjs'
 import './tus_browser.mjs'
 import './tus_backend.mjs'
 import './uppy.mjs'
+import './upload_app.mjs'
 import { notes } from './shared_drivers.mjs'
 
 const dir = process.env.WORK

@@ -21,7 +21,6 @@ function ofPage(where) {
     .filter(({ language, code }) => BROWSER_LANGUAGE.test(language) || BROWSER_CODE.test(code))
     .filter(({ code }) => !code.includes('new EventSource(')) // reads the history, and sends nothing
     .filter(({ code }) => !code.includes('from "tallyman"')) // the history client has tests of its own
-    .filter(({ code }) => !/createUpload|sendUpload/.test(code)) // tus_backend.mjs runs these
     .map(({ code }) => ({ code: /^\w+: /.test(code) ? htmlSnippet(code) : code }))
   // The manual prints the code that records views once, for the SDKs that need it.
   const router = snippets.find(({ code }) => code.includes('function recordView'))

@@ -1,19 +1,14 @@
-// The uploads guide's backend and page, with tus-js-client in Chromium and a webhook.
+// The metadata that a backend gives an upload reaches its webhook, whatever the sender claims later.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import fs from 'node:fs'
 import http from 'node:http'
 import { json } from 'node:stream/consumers'
-import { withPage } from './browser.mjs'
-import { withAddress } from './printed.mjs'
 import { TALLYMAN, Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 import { POOL, idOf, metadataHeader } from './tus_kit.mjs'
 import { begin } from './tus_node.mjs'
-
-const guide = fs.readFileSync(`${process.env.ROOT}/docs/guides/uploads.md`, 'utf8')
-const printed = (name) => [...guide.matchAll(/^```js\n([^]*?)^```/gm)].find(([, code]) => code.includes(name))[1]
 
 standalone('tus-js-client: a backend creates uploads, and a late webhook names their users', async (world) => {
   const dir = fs.mkdtempSync(`${world.dir}/backend-`)
@@ -35,24 +30,19 @@ standalone('tus-js-client: a backend creates uploads, and a late webhook names t
   const { token } = await cli('key', 'create', 'videos', '--name', 'backend', '--scopes', 'artifacts:write')
   const hook = await cli('pipeline', 'create', 'videos', '--source', 'artifacts', '--url-file', `${dir}/url`)
   await cli('pipeline', 'pause', 'videos', hook.id)
-  const backend = `export ${withAddress(printed('createUpload'), server.url)}`
-  const { createUpload } = await import(`data:text/javascript,${encodeURIComponent(backend)}`)
-  const [exact, empty, short, long] = await Promise.all([['Zoë', 100], ['bo', 0], ['cy', 100], ['di', 100]]
-    .map(([user, size]) => createUpload(token, user, 'a.mov', size)))
+  const [exact, empty, long] = await Promise.all([['Zoë', 100], ['bo', 0], ['di', 100]].map(async ([user, size]) => {
+    const created = await fetch(`${server.url}/files/?project=videos`, {
+      method: 'POST',
+      headers: { Authorization: `Bearer ${token}`, 'Tus-Resumable': '1.0.0', 'Upload-Length': size,
+        'Upload-Metadata': metadataHeader({ user }) },
+    })
+    return new URL(created.headers.get('Location'), server.url).href
+  }))
 
   const headers = { 'Upload-Metadata': metadataHeader({ user: 'another' }) }
   const { log } = await begin(Buffer.alloc(200), { uploadUrl: long, chunkSize: 50, headers }).done
   assert.deepEqual(log.map((request) => request.status), [200, 204, 204, 413])
-  const { page, leave } = await withPage(`${printed('sendUpload')}\nwindow.send = sendUpload`)
-  try {
-    const send = (url, size) => page.evaluate(`send(new File([new Uint8Array(${size})], 'a.mov'), '${url}')`)
-    assert.equal((await send(exact, 100)).object_id, idOf(exact))
-    assert.equal((await send(empty, 0)).object_id, idOf(empty))
-    await assert.rejects(send(short, 60), /not accepted/)
-    await assert.rejects(send(long, 200), /not accepted/)
-  } finally {
-    await leave()
-  }
+  await begin(Buffer.alloc(100), { uploadUrl: exact }).done
 
   await until('the retention has ended',
     () => [exact, empty, long].every((url) => !fs.existsSync(`${server.data}/uploads/${idOf(url)}.info`)))
