@@ -96,7 +96,7 @@ def test_the_folder_survives_a_retry_a_rebuilt_index_and_a_restore(world):
     world.server.start()
     world.cli("sinks", "resume")
     wait_for(lambda: list(new.glob(f"*/{file.id}-a.txt")))
-    check_folder(world, file, new, "red.42")
+    check_folder(world, file, new, "42")  # sent again, and so with the current settings
     check_folder(world, waiting, new, "7")
 
 
