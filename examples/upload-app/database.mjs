@@ -10,8 +10,9 @@ export function openFiles(location) {
   db.exec(`CREATE TABLE IF NOT EXISTS files (id TEXT PRIMARY KEY, owner TEXT, name TEXT, path TEXT);
            CREATE INDEX IF NOT EXISTS files_by_owner ON files (owner)`);
   return {
-    /** A notice can arrive more than once. @param {StoredFile} file */
-    add: (file) => db.prepare("INSERT OR IGNORE INTO files VALUES (:id, :owner, :name, :path)").run(file),
+    /** A notice can arrive again, even with another path. @param {StoredFile} file */
+    add: (file) => db.prepare(`INSERT INTO files VALUES (:id, :owner, :name, :path)
+                               ON CONFLICT DO UPDATE SET path = :path WHERE owner IS NOT NULL`).run(file),
     /** @param {string} owner @returns {Pick<StoredFile, "id" | "name">[]} */
     list: (owner) => db.prepare("SELECT id, name FROM files WHERE owner = ? ORDER BY rowid").all(owner),
     /** @param {string} owner @param {string} id @returns {StoredFile | undefined} */

@@ -6,8 +6,8 @@ import Tus from "@uppy/tus";
 
 /** @template {keyof HTMLElementTagNameMap} Tag @param {Tag} tag */
 const find = (tag) => document.getElementsByTagName(tag)[0];
-/** @param {Error} error */
-const showError = (error) => find("output").append(error.message, document.createElement("br"));
+/** @param {string} subject @param {Error} error */
+const showError = (subject, error) => find("output").append(`${subject}: ${error.message}`, document.createElement("br"));
 
 /** @param {string} url @param {string} [method] */
 async function call(url, method) {
@@ -24,7 +24,7 @@ function enableUploads(filesUrl, restrictions) {
   uppy.use(Tus, { endpoint: filesUrl, removeFingerprintOnSuccess: true });
   uppy.on("progress", (/** @type {number} */ percent) => (find("progress").value = percent));
   for (const event of ["restriction-failed", "upload-error"]) {
-    uppy.on(event, (/** @type {NamedFile} */ _file, /** @type {Error} */ error) => showError(error));
+    uppy.on(event, (/** @type {NamedFile} */ file, /** @type {Error} */ error) => showError(file.name, error));
   }
   // Forget files that have ended, so that they can be chosen again.
   uppy.on("complete", (/** @type {Record<string, NamedFile[]>} */ { successful, failed }) =>
@@ -45,7 +45,7 @@ function fileRow(url, name) {
   const link = Object.assign(document.createElement("a"), { href: url, textContent: name });
   const button = Object.assign(document.createElement("button"), { textContent: "Delete" });
   button.onclick = () => {
-    if (confirm(`Delete ${name}?`)) call(url, "DELETE").catch(showError);
+    if (confirm(`Delete ${name}?`)) call(url, "DELETE").catch((error) => showError(name, error));
   };
   const row = document.createElement("li");
   row.append(link, button);
@@ -71,7 +71,7 @@ const { user, limits } = await (await call("/session")).json();
 if (user) {
   const filesUrl = `/users/${user}/files`;
   enableUploads(filesUrl, limits);
-  keepListCurrent(filesUrl).catch((error) => showError(new Error(`Reload to update the list: ${error.message}`)));
+  keepListCurrent(filesUrl).catch((error) => showError("Reload to update the list", error));
   find("h1").textContent = `Files of user ${user}`;
   find("main").hidden = false;
 }

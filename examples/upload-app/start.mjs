@@ -34,6 +34,7 @@ const destination = stored("delivered");
 mkdirSync(destination, { recursive: true });
 if (!existsSync(stored("pipeline.key"))) execFileSync(TALLYMAN, ["pipeline", "keygen", stored("pipeline.key")]);
 
+// The two processes end together. Tallyman is detached so that Ctrl-C reaches it only once.
 const tallyman = spawn(TALLYMAN, [
   "serve", ...dataOption, "--listen", `127.0.0.1:${UPLOAD_PORT}`, "--engine", "off",
   "--pipeline-key-file", stored("pipeline.key"), "--pipeline-allow", `127.0.0.1:${APP_PORT}`,

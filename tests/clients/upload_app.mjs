@@ -99,6 +99,7 @@ standalone('example application: two users upload, download and delete only thei
   const notice = { object_id: id, filename: 'a.png', identifier: '1', remote_name: `${id}-a.png`, metadata: { user: '1' } }
   assert.equal(await app.notify({ ...notice, object_id: 'x', metadata: { user: '2' } }, 'whsec_d3Jvbmc='), 401)
   assert.equal(await app.notify({ ...notice, metadata: null }), 422)
+  assert.equal(await app.notify(notice), 204) // a repeated notice
 
   const create = (size, metadata) =>
     statusOf(two, 'POST', '/users/2/files', { 'Upload-Length': size, 'Upload-Metadata': metadataHeader(metadata) })
@@ -109,7 +110,7 @@ standalone('example application: two users upload, download and delete only thei
   assert.equal(await create(0, { filename: 'claimed.png', user: '1' }), 201)
   await linkTo(two, 'claimed.png').waitFor()
   await choose(two, app.file('a.html', 1))
-  await two.getByText('You can only upload').waitFor()
+  await two.getByText('a.html: You can only upload').waitFor()
   assert.deepEqual(await listed(two, 2), ['claimed.png', 'empty.pdf'])
 
   const copies = () => [...app.delivered(1), ...fs.readdirSync(`${app.dir}/tallyman/uploads`)]
