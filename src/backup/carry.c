@@ -111,19 +111,13 @@ static bool has_later_history(const struct carry *c, const char *path, const cha
             uuid_cmp(&last, &c->out->about.last_id) > 0);
 }
 
-/* Whether the entry records the deletion of a file or an upload that was restored. */
-static bool deletes_restored_file(const struct carry *c, const struct backup_entry *entry,
-                                  const char *id)
+/* Even if the file was not restored: another backup may hold it, and this server will write the
+ * newest one. */
+static bool is_later_deletion(const struct carry *c, const struct backup_entry *entry,
+                              const char *id)
 {
-    char receipt[sizeof "receipts/.json" + UPLOAD_ID_LEN], info[sizeof receipt];
-
-    if (fnmatch(GIVEN_UP_FOLDER "/*", entry->path, 0) != 0 || entry->size == 0 ||
-        !upload_id_ok(slice_cstr(id)) || file_is_deleted(c->data, id)) {
-        return false;
-    }
-    (void)snprintf(receipt, sizeof receipt, "receipts/%.*s.json", UPLOAD_ID_LEN, id);
-    (void)snprintf(info, sizeof info, "uploads/%.*s.info", UPLOAD_ID_LEN, id);
-    return !os_is_missing(c->data, receipt) || !os_is_missing(c->data, info);
+    return fnmatch(GIVEN_UP_FOLDER "/*", entry->path, 0) == 0 && entry->size > 0 &&
+           upload_id_ok(slice_cstr(id)) && !file_is_deleted(c->data, id);
 }
 
 static int collect_deleted_file(struct carry *c, const char *path, const char *id, struct err *e)
@@ -147,7 +141,7 @@ static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e
     struct err why = {0};
 
     name = name != NULL ? name + 1 : entry->path;
-    bool marker = deletes_restored_file(c, entry, name);
+    bool marker = is_later_deletion(c, entry, name);
     if (entry->directory || (!database && !marker && !has_later_history(c, entry->path, name))) {
         return 0;
     }

@@ -265,6 +265,22 @@ def test_restoring_an_older_backup_repeats_deletions_unless_undone(files, make_s
         restored.cli("verify")
 
 
+def test_a_deletion_outlives_a_restore_from_before_the_upload(files, make_server, workdir):
+    backup = workdir / "backup"
+    files.cli("backup", backup, "--keep", 5)
+    file = files.verified()
+    files.cli("backup", backup)
+    files.remove(file)
+    files.cli("backup", backup)
+    files.server.stop()
+    too_old = restore(files, make_server, "too-old", backup, "--number", 1)[0]
+    too_old.cli("backup", backup, "--replace")
+    too_old.server.stop()
+    restored, printed = restore(files, make_server, "restored", backup, "--number", 2)
+    assert "deleted files carried forward: 1;" in printed
+    wait_removed(restored, file)
+
+
 def test_a_deletion_that_was_pending_in_a_backup_is_finished(files, make_server, workdir):
     file = files.verified(parts=True)
     with reading(files):
