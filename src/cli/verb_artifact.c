@@ -292,7 +292,8 @@ static int report_pending(struct command *c, struct slice deletion)
 {
     struct slice cause = api_text(deletion, "last_error");
     if (cause.len == 0) {
-        cause = SLICE("it may be waiting for a transfer, a backup or `tallyman verify`");
+        cause = SLICE("it may be waiting for a transfer, a backup or `tallyman verify`, or the "
+                      "setting `deliver` is off");
     }
     return command_fail(c, EXIT_FAILED,
                         "the deletion is recorded but not finished: %.*s. The server continues; "

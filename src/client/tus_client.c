@@ -366,6 +366,36 @@ static enum step one_round(struct tus_upload *u, struct tus_answer *a, struct tu
     return out == TUS_ANSWERED ? judge_head(u, a, receipt) : without_answer(u, out);
 }
 
+/* Returns whether the file's status says that it was deleted. */
+static bool note_deletion(struct tus_upload *u, const struct tus_answer *status)
+{
+    u->deleted = status->status == 200 && status->body.len > 0 &&
+                 json_member(buf_slice(&status->body), SLICE("deleted_at"), &(struct slice){0});
+    if (u->deleted) {
+        (void)err_set(&u->err, ERR_REFUSED, "%.40s was deleted", u->session.object_id);
+    }
+    return u->deleted;
+}
+
+/* A file that is GONE is uploaded again, which would undo a deletion. */
+static enum step gone_unless_deleted(struct tus_upload *u)
+{
+    struct tus_answer status;
+    enum tus_outcome out = get_resource(u, "/api/v1/artifacts/", &status);
+    enum step step = GONE;
+
+    if (out != TUS_ANSWERED) {
+        step = without_answer(u, out);
+    } else if (note_deletion(u, &status)) {
+        step = FAILED;
+    } else if (status.status == 429 || status.status >= 502) { /* a damaged file can give 500 */
+        describe(u, "GET of the file's status", &status);
+        step = AGAIN;
+    }
+    tus_answer_free(&status);
+    return step;
+}
+
 static enum tus_end end_of(enum step step)
 {
     switch (step) {
@@ -393,6 +423,9 @@ enum tus_end tus_send(struct tus_upload *u)
         struct tus_answer receipt = {0};
         uint64_t started_ns = os_clock_mono_ns();
         enum step step = one_round(u, &answer, &receipt);
+        if (step == GONE && (answer.given_up || receipt.status == 410)) {
+            step = gone_unless_deleted(u);
+        }
         step = step == AGAIN ? wait_again(u, started_ns, answer.moved_ns) : step;
         tus_answer_free(&answer);
         tus_answer_free(&receipt);
@@ -421,8 +454,7 @@ static enum step judge_delivery(struct tus_upload *u, const struct tus_answer *a
         (void)err_set(&u->err, ERR_REFUSED, "the server sent an invalid file status");
         return FAILED;
     }
-    if (json_member(buf_slice(&a->body), SLICE("deleted_at"), &cause)) {
-        (void)err_set(&u->err, ERR_REFUSED, "%.40s was deleted", u->session.object_id);
+    if (note_deletion(u, a)) {
         return FAILED;
     }
     if (json_member(buf_slice(&a->body), SLICE("given_up"), &cause)) {

@@ -111,6 +111,7 @@ struct tus_upload {
         expires[64]; /* until when the server keeps an unaccepted upload; "" when it says nothing */
     struct err err;  /* after every other end: why, for people */
     bool rejected;   /* tus_create failed because of the project or the file's size */
+    bool deleted;    /* TUS_FAILED because the file was deleted on the server */
     /* private */
     uint64_t offset; /* the server has said that it holds these */
     bool fresh;      /* created just now: it holds nothing, and need not be asked */

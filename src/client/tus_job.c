@@ -129,6 +129,13 @@ static void print_way_on(const struct tus_job *j, const struct tus_upload *u,
     if (kept->fd < 0) {
         return;
     }
+    if (u->deleted) {
+        output_error(j->target.verb,
+                     "to upload it again, first remove %.1500s; to finish without it, also remove "
+                     "the local file and repeat the put command",
+                     kept->path);
+        return;
+    }
     output_error(j->target.verb, "continue with: tallyman resume %.1500s", kept->path);
     if (u->expires[0] != '\0') {
         output_error(j->target.verb, "the server keeps the partial upload until %s", u->expires);

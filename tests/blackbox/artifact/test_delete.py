@@ -142,6 +142,37 @@ def test_a_waiting_put_does_not_upload_the_file_again(files, workdir):
     assert file.traces(files.server.data) == []
 
 
+@pytest.mark.parametrize("wanted", [False, True])
+def test_an_unfinished_put_sends_a_deleted_file_only_on_request(files, workdir, wanted):
+    file, late, session = Upload(), workdir / "late", ("--session", workdir / "session")
+    (path := workdir / file.name).write_bytes(file.content)
+    put = "put", files.name, *session, "--json"
+    files.cli(*put, path, late, check=1)
+    file.id = accepted_id(files)
+    files.remove(files.wait_state(file, "verified"))
+    late.write_text("late")
+    repeated = files.cli(*put, path, late, check=1)
+    error = json.loads(repeated.stdout.splitlines()[0])["error"]
+    assert (error["code"], error["message"]) == ("failed", f"{file.id} was deleted")
+    assert f"first remove {error['session']}" in repeated.stderr
+    assert "was deleted" in files.cli("resume", *session, check=1).stderr
+    assert file.traces(files.server.data) == []
+
+    os.remove(error["session"])
+    if not wanted:
+        path.unlink()
+        files.cli(*put, late)
+    files.cli("resume", *session)
+    assert len(list(files.server.data.glob("receipts/*.json"))) == 2 + wanted
+
+
+def test_a_deletion_says_that_it_waits_for_the_delivery_process(files, make_server):
+    indexed = files.verified()
+    files.server.stop()
+    files.server = make_server(*FLAGS, "--deliver", "off", env=ENV)
+    assert "`deliver` is off" in files.cli("artifact", "delete", indexed.id, "--yes", "--wait", 1, check=1).stderr
+
+
 def test_a_withheld_receipt_is_never_issued(make_server, minio, workdir):
     files = Files(make_server(*FLAGS, "--delivery-s3-port", minio.url.rsplit(":", 1)[1], env=ENV), workdir)
     remote = Remote(minio, workdir)
