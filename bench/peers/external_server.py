@@ -50,10 +50,10 @@ def serve_external(build: pathlib.Path, data: pathlib.Path, *flags: str, program
 class ExternalCopy:
     """A stopped server's events. ClickHouse gets hard links to the engine's parts, so both read the same files."""
 
-    def __init__(self, build: pathlib.Path, source: pathlib.Path, data: pathlib.Path) -> None:
+    def __init__(self, build: pathlib.Path, source: pathlib.Path, data: pathlib.Path, *flags: str) -> None:
         self.build, self.data = build, data
         self.clickhouse = clickhouse_beside(data)
-        self.flags = "--listen", "", "--clickhouse-url", self.clickhouse.url, "--clickhouse-readers", "file"
+        self.flags = "--listen", "", "--clickhouse-url", self.clickhouse.url, "--clickhouse-readers", "file", *flags
         shutil.copytree(source, data, ignore=shutil.ignore_patterns("engine", "*.sock"))
         files = self.clickhouse.path / "data"
         shutil.copytree(source / "engine/data", files, symlinks=True, copy_function=link_parts)

@@ -59,7 +59,9 @@ def both(build: pathlib.Path) -> Iterator[tuple[Start, Start]]:
     kept_as = f"{queries.KEPT_AS}x1"
     with data_directory(build, kept_as) as data, data_directory(build) as copy:
         prepare(build, data)
-        yield ExternalCopy(build, data, copy).serve, functools.partial(serve, build, data, "--listen", "")
+        limit = "--query-time-ms", "2min"  # a report that reaches its limit is repeated on a sample
+        yield (ExternalCopy(build, data, copy, *limit).serve,
+               functools.partial(serve, build, data, "--listen", "", *limit))
 
 
 def main(build: pathlib.Path) -> None:
