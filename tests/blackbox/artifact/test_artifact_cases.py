@@ -736,9 +736,10 @@ PATH_CALLS = ("open,openat,openat2,creat,stat,lstat,newfstatat,statx,access,facc
               "renameat,renameat2,mkdir,mkdirat,truncate,link,linkat,symlink,symlinkat")
 
 
-def test_T40_hole_15_paths(door):
+def test_T40_hole_15_paths(own):
     """Proves: whatever stands where an id should be is answered 404 (what is no path at all, 400) and no file is looked at; what is
     like an id and unknown costs the same calls each time, none outside uploads/ and receipts/."""
+    door = own()  # the shared server rereads other tests' undelivered files, to reserve their space
     file = door.make(os.urandom(10))
     while not re.search("[a-f]", file.id):
         file = door.make(os.urandom(10))
