@@ -80,8 +80,12 @@ static struct entry *find_or_add(struct slice directory)
         return NULL;
     }
     free(oldest->directory);
-    *oldest = (struct entry){.directory = strndup(directory.ptr, directory.len)};
-    return oldest->directory != NULL ? oldest : NULL;
+    *oldest = (struct entry){.directory = calloc(1, directory.len + 1)};
+    if (oldest->directory == NULL) {
+        return NULL;
+    }
+    memcpy(oldest->directory, directory.ptr, directory.len);
+    return oldest;
 }
 
 bool same_disk(const char *data, struct slice directory)
