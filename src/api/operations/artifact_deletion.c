@@ -16,6 +16,9 @@
 
 #define INDEX_WAIT_NS (2 * NS_PER_S) /* for a file that has only just been accepted */
 #define INDEX_POLL_MS 50
+#define NOT_INDEXED                                                                           \
+    "the delivery process has not yet seen the file; nothing was deleted. Retry, and if the " \
+    "setting `deliver` is off, first turn it on"
 
 struct deleting {
     char id[UPLOAD_ID_LEN + 1];
@@ -99,7 +102,7 @@ static int identify_unindexed(const struct call *call, struct delivery_artifact 
     }
     if (!given_up && s->info.adopted[0] == '\0') {
         r = file->project[0] == '\0' ? 0 : check_owner(call, file->project, receipt.accepted_at, e);
-        return r != 0 ? r : err_set(e, ERR_STORE_BUSY, "the file is not indexed yet");
+        return r != 0 ? r : err_set(e, ERR_STORE_BUSY, NOT_INDEXED);
     }
     memcpy(file->checksum, receipt.checksum, sizeof file->checksum);
     file->size_bytes = receipt.size_bytes;
@@ -313,6 +316,9 @@ static int delete_artifact(struct call *call, struct err *e)
     while (r == ERR_STORE_BUSY && os_clock_mono_ns() < until_ns) {
         (void)os_poll_in(-1, INDEX_POLL_MS);
         r = attempt(call, e);
+    }
+    if (r == ERR_STORE_BUSY && strcmp(e->text, NOT_INDEXED) == 0) {
+        call->result.message = NOT_INDEXED;
     }
     return r;
 }

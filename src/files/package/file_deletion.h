@@ -1,6 +1,6 @@
 /* file_deletion: the record of a file that was deleted on request, and the removal of its files.
  *
- * The record is a non-empty marker, DATA/given-up/ID, and stays for good. requests/ID.delete exists
+ * The record is a non-empty marker, DATA/given-up/ID, and is permanent. requests/ID.delete exists
  * from before the marker is written until the deliverer has removed everything. A request without
  * such a marker was never acknowledged, and removes nothing. All calls block. */
 #ifndef FILES_PACKAGE_FILE_DELETION_H

@@ -171,6 +171,10 @@ def test_a_deletion_says_that_it_waits_for_the_delivery_process(files, make_serv
     files.server.stop()
     files.server = make_server(*FLAGS, "--deliver", "off", env=ENV)
     assert "`deliver` is off" in files.cli("artifact", "delete", indexed.id, "--yes", "--wait", 1, check=1).stderr
+    new = files.upload()
+    refused = files.ask(new, UNVERIFIED)
+    assert refused.status == 503 and "`deliver` is off" in refused.json["message"]
+    assert files.is_intact(new)
 
 
 def test_a_withheld_receipt_is_never_issued(make_server, minio, workdir):
