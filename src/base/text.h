@@ -3,6 +3,7 @@
 #define BASE_TEXT_H
 
 #include <stdint.h>
+#include <stdlib.h>
 
 #include "base/slice.h"
 
@@ -76,6 +77,18 @@ static inline struct slice text_shorten(struct slice text, size_t bytes_max)
         bytes_max--;
     }
     return slice_of(text.ptr, bytes_max);
+}
+
+/* A NUL-terminated copy that the caller frees, or NULL without memory. ASan's strict string check
+ * lets strndup copy only text that is already terminated. */
+static inline char *text_duplicate(struct slice text)
+{
+    char *copy = calloc(1, text.len + 1);
+
+    if (copy != NULL && text.len != 0) {
+        memcpy(copy, text.ptr, text.len);
+    }
+    return copy;
 }
 
 static inline bool text_has(struct slice text, const char *part)

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "base/units.h"
 #include "config/config_internal.h"
 #include "net/transfer.h"
@@ -205,7 +206,7 @@ int config_set(struct config *c, enum config_key k, struct slice text, enum conf
     if (memchr(text.ptr, '\0', text.len) != NULL) {
         return err_set(e, ERR_USAGE, "must not contain a NUL character");
     }
-    char *copy = strndup(text.ptr, text.len);
+    char *copy = text_duplicate(text);
     if (copy == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");
     }

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/text.h"
 #include "net/outbound.h"
 #include "os/os.h"
 #include "pipeline/relay.h"
@@ -123,7 +124,7 @@ static int on_progress(void *ctx, curl_off_t in_total, curl_off_t in, curl_off_t
 
 static bool list_headers(struct attempt *a)
 {
-    char *text = strndup(a->request->headers.ptr, a->request->headers.len), *rest = NULL;
+    char *text = text_duplicate(a->request->headers), *rest = NULL;
 
     bool ok = text != NULL && outbound_add_header(&a->headers, "Expect:");
     for (char *line = ok ? strtok_r(text, "\n", &rest) : NULL; ok && line != NULL;

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/text.h"
 #include "base/thread.h"
 #include "os/os.h"
 
@@ -80,12 +81,8 @@ static struct entry *find_or_add(struct slice directory)
         return NULL;
     }
     free(oldest->directory);
-    *oldest = (struct entry){.directory = calloc(1, directory.len + 1)};
-    if (oldest->directory == NULL) {
-        return NULL;
-    }
-    memcpy(oldest->directory, directory.ptr, directory.len);
-    return oldest;
+    *oldest = (struct entry){.directory = text_duplicate(directory)};
+    return oldest->directory != NULL ? oldest : NULL;
 }
 
 bool same_disk(const char *data, struct slice directory)

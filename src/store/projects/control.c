@@ -14,6 +14,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "store/destination/settings.h"
 #include "store/internal.h"
 #include "store/projects/control_memory.h"
@@ -194,7 +195,7 @@ static int take_page_groups(struct project *p, struct slice patterns, struct err
                  p->name);
         patterns = SLICE("[\"/*\"]");
     }
-    p->page_groups = strndup(patterns.ptr, patterns.len);
+    p->page_groups = text_duplicate(patterns);
     return p->page_groups != NULL ? 0
                                   : err_set(e, ERR_NO_MEMORY, "read the projects: out of memory");
 }
@@ -228,7 +229,7 @@ static int take_project(struct control_snapshot *c, struct sqlite3_stmt *st, str
     }
     c->project_count += r == 0;
     if (r == 0 && db_column(st, 10).len != 0) {
-        p->exclude = strndup(db_column(st, 10).ptr, db_column(st, 10).len);
+        p->exclude = text_duplicate(db_column(st, 10));
         r = p->exclude != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "read the projects: out of memory");
     }
     if (r == 0 && db_column(st, 12).len != 0) {
