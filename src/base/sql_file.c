@@ -1,24 +1,28 @@
 /* Expands the named parts of a .sql file. */
 #include "base/sql_file.h"
 
+#include <stdio.h>
+
 #include "base/ensure.h"
 #include "base/text.h"
 
-#define HEADING   "-- name: "
-#define DEPTH_MAX 16u
+#define HEADING       "-- name: "
+#define HEADING_BYTES 128
+#define DEPTH_MAX     16u
 
 static bool find_part(const char *file, struct slice name, struct slice *part)
 {
-    for (const char *at = strstr(file, HEADING); at != NULL; at = strstr(at, HEADING)) {
-        at += strlen(HEADING);
-        if (strncmp(at, name.ptr, name.len) == 0 && at[name.len] == '\n') {
-            const char *start = at + name.len + 1, *end = strstr(start, HEADING);
+    char heading[HEADING_BYTES];
+    int len = snprintf(heading, sizeof heading, HEADING "%.*s\n", (int)name.len, name.ptr);
 
-            *part = slice_of(start, end != NULL ? (size_t)(end - start) : strlen(start));
-            return true;
-        }
+    ensure((size_t)len < sizeof heading);
+    const char *at = strstr(file, heading);
+    if (at == NULL) {
+        return false;
     }
-    return false;
+    const char *start = at + len, *end = strstr(start, HEADING);
+    *part = slice_of(start, end != NULL ? (size_t)(end - start) : strlen(start));
+    return true;
 }
 
 static void expand(struct buf *out, struct slice sql, const struct sql_scope *scope,
