@@ -89,6 +89,7 @@ struct session_work {
     atomic_bool lacks_condition_cache;
     /* Each is counted before it begins. Repairs are counted by a hash of the project. */
     atomic_uint clearings, repairs[REPAIR_COUNTERS];
+    atomic_uint clearings_in_progress;
     bool in_round, has_project;
     bool check_again, needs_checksum;   /* the last comparison may have left out projects */
     char project[PROJECT_NAME_MAX + 1]; /* the round has come this far */

@@ -1,6 +1,7 @@
 """A change to events costs the session table what it changes, whatever else is stored."""
 import contextlib
 import re
+import threading
 
 import pytest
 from both_engines import EAGER, serving
@@ -22,6 +23,11 @@ def delete_directly(site, condition):
 def files(site):
     """The names of the ClickHouse parts that hold the project. A mutation renames even those that it leaves alone."""
     return site.sql(f"SELECT DISTINCT _part FROM {STORED} WHERE project = '{site.name}' AND is_state = 0 ORDER BY 1")
+
+
+def is_report(statement):
+    return b"session_key" in statement and re.search(rb"FROM q(_columns)?[.]", statement) and not statement.startswith(
+        (b"EXPLAIN", b"CREATE", b"DESCRIBE"))
 
 
 @pytest.fixture
@@ -73,8 +79,7 @@ def test_a_report_is_repeated_only_after_its_own_repair_and_then_on_the_table(re
     reports, during_report = [], []
 
     def watch(parameters, body):
-        if b"session_key" in body and re.search(rb"FROM q(_columns)?[.]", body) and not body.startswith(
-                (b"EXPLAIN", b"CREATE", b"DESCRIBE")):
+        if is_report(body):
             reports.append(b"session_parts" in body)
             if during_report:
                 changed = during_report.pop()
@@ -95,6 +100,38 @@ def test_a_report_is_repeated_only_after_its_own_repair_and_then_on_the_table(re
         during_report.append(changed)
         assert site.totals()[0] == visitors
         assert (reports, stored_events(changed)) == (statements, 1)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("times_out", [False, True])
+def test_a_report_that_begins_while_the_table_is_being_emptied_counts_all_events(relayed, clickhouse, times_out):
+    """The TRUNCATE takes effect between the report's plan and its statement."""
+    changed, sent, reported = threading.Event(), threading.Event(), threading.Event()
+
+    def delay(parameters, body):
+        if body.startswith(f"TRUNCATE TABLE {STORED}".encode()) and changed.is_set() and not reported.is_set():
+            sent.set()
+            if times_out:
+                return refusal(159)
+            reported.wait(HANG_SECONDS)
+        elif is_report(body) and sent.is_set() and not reported.is_set():
+            clickhouse.sql(f"TRUNCATE TABLE {STORED}")
+        return body
+
+    site, other = relayed(delay, "--clickhouse-readers", "file")
+    site.send(view("ann", 100), view("bob", 100))
+    other.send(view("cat", 100))
+    clickhouse.install_readers(site.server)
+    assert site.totals() == (2, 2, 2)
+    changed.set()
+    try:
+        clickhouse.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'cat' SETTINGS mutations_sync = 1")
+        wait_for(lambda: site.server.cli("wait", "--timeout", "1") and sent.is_set())  # the command wakes the job
+        assert site.totals() == (2, 2, 2)
+    finally:
+        reported.set()
+    wait_for(lambda: stored_events(site) == 2)
+    assert site.totals() == (2, 2, 2)
 
 
 def test_an_interrupted_repair_continues_with_its_slices_and_the_next_change(relayed):

@@ -238,10 +238,13 @@ static bool find_table(struct script *s)
                            "'" EVENTS_DATABASE "' AND name = '" SESSIONS_TABLE "'") != 0;
 }
 
+/* A reader that began earlier notices the new count. One that begins meanwhile cannot, so it must
+ * keep away from the table. */
 void session_table_clear(struct script *s)
 {
     struct query_table *t = table_of(s);
 
+    t->sessions.clearings_in_progress++;
     t->sessions.clearings++;
     t->events.changed = true;
     t->sessions.done_block = 0;
@@ -249,7 +252,11 @@ void session_table_clear(struct script *s)
         drop_repair_table(&(struct build){.s = s});
         script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
                       " SETTINGS max_table_size_to_drop = 0");
+        if (s->failed) { /* the statement may still take effect */
+            t->sessions.suspect = true;
+        }
     }
+    t->sessions.clearings_in_progress--;
 }
 
 void session_table_drop_projects(struct script *s, const struct buf *scope)

@@ -210,7 +210,8 @@ static void read_shard(struct reading *r, const struct session_period *period,
     struct query_table *t = table_of(s);
     unsigned shard = s->target->shard;
 
-    if (t->sessions.suspect || (t->state == TABLE_READY && !t->sessions.exists)) {
+    if (t->sessions.clearings_in_progress != 0 || t->sessions.suspect ||
+        (t->state == TABLE_READY && !t->sessions.exists)) {
         r->usable = false;
         return;
     }
