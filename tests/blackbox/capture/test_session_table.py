@@ -1,4 +1,5 @@
 """Reports and the view `sessions` read the session table, and must equal their statements run on the events."""
+import contextlib
 import datetime as dt
 import hashlib
 import random
@@ -9,7 +10,7 @@ import pytest
 import sample_visits
 from both_engines import EAGER, engines, serving
 from mutation_client import TABLE, Client
-from session_checks import STORED, ask, check_against_events, stored_events, stored_versions
+from session_checks import STORED, ask, check_against_events, stored_events, stored_versions, too_many_events
 from waiting import wait_for
 
 PERIOD = {"from": "2025-03-03", "to": "2025-03-04", "timezone": "Asia/Kathmandu"}
@@ -54,6 +55,16 @@ class Site(Client):
     def tamper(self, change):
         self.sql(f"ALTER TABLE {STORED} UPDATE {change} WHERE project = '{self.name}' AND is_state = 0 "
                  "SETTINGS mutations_sync = 1")
+
+    @contextlib.contextmanager
+    def inflated(self, size):
+        """A project's size is the sum of part_size. Unless it is paused, the job may notice, and rebuild the table."""
+        with self.paused():
+            self.tamper(f"part_size = {size}")
+            try:
+                yield
+            finally:
+                self.tamper("part_size = length(offsets)")
 
     def insert(self, count, received, first=1):
         """Views of `count` visitors that bypass the server, as many as no test could send."""
@@ -328,17 +339,17 @@ def test_the_longest_trend_with_the_most_values_is_answered(server):
 def test_the_statements_for_a_large_project_agree_with_the_model(server):
     site, sample = server.sites.pop(), sample_visits.Sample(seed=3, people=120)
     site.send(view("early", -1_000_000), *sample.posthog, segment=sample.segment)
-    site.tamper("part_size = if(distinct_id = 'early', 500000, part_size)")  # a project's size is their sum
-    period = {"from": "2025-03-24", "to": "2025-04-08", "timezone": "Europe/Berlin"}
-    for more in ({}, {"person_filters": {"tier": {"is_not": "team"}}}, {"filters": {"channel": "paid", "page": "/"}},
-                 {"filters": {"host": {"is_not": "b.example"}, "page": {"starts_with": "/d"}}}):
-        report, expected = site.report(**period, **more), sample_visits.traffic(sample.events, period | more)
-        assert expected["current"]["visitors"] > 0
-        assert {name: report[name] for name in expected} == expected
-    # The statement for a small project counts the elements of `pages`, and would find one view.
-    assert site.report(**{"from": "2023-01-01", "to": "2023-12-31"})["current"]["views"] == 500000
-    assert "failed on the session table" not in server.log
-    site.tamper("part_size = length(offsets)")
+    with site.inflated("if(distinct_id = 'early', 500000, part_size)"):
+        period = {"from": "2025-03-24", "to": "2025-04-08", "timezone": "Europe/Berlin"}
+        for more in ({}, {"person_filters": {"tier": {"is_not": "team"}}},
+                     {"filters": {"channel": "paid", "page": "/"}},
+                     {"filters": {"host": {"is_not": "b.example"}, "page": {"starts_with": "/d"}}}):
+            report, expected = site.report(**period, **more), sample_visits.traffic(sample.events, period | more)
+            assert expected["current"]["visitors"] > 0
+            assert {name: report[name] for name in expected} == expected
+        # The statement for a small project counts the elements of `pages`, and would find one view.
+        assert site.report(**{"from": "2023-01-01", "to": "2023-12-31"})["current"]["views"] == 500000
+        assert "failed on the session table" not in server.log
 
 
 def test_a_sample_has_three_times_the_time_limit():
@@ -365,34 +376,33 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
         view(f"user{n}", 101, session=f"s{n}", event="$identify", **{"$anon_distinct_id": f"device{n}"}))))
     assert site.report()["sample_share"] == 1
     assert "syntax error" not in server.log  # delivering persons also creates the views
-    # The estimate is the sum of part_size. This is a little more than a minute allows for a traffic report.
-    threads = int(site.sql("SELECT getSetting('max_threads')"))
-    site.tamper(f"part_size = {50_000_000 * threads // (2 * people)}")
-    sampled = site.report()
-    visitors = sampled["current"]["visitors"]
-    assert site.query(f"SELECT max(visitors) FROM ({sampled['sql']})") == [(visitors,)]
-    assert sampled["sample_share"] == 1 / 8 and visitors % 8 == 0 and people / 3 < visitors < people * 2
-    assert sampled["current"]["persons"] == sampled["events"][0]["visitors"] == visitors
-    assert site.report(filters={"page": "/", "event": "$identify"})["current"]["visitors"] == visitors
-    assert site.report(filters={"country": ""})["current"] == sampled["current"]
-    assert "in the sample" in site.report(filters={"page": "/rare"})["hint"]
-    assert "failed on the session table" not in server.log
-    trend, retention = site.report("trend"), site.report("retention")
-    assert trend["sample_share"] == retention["sample_share"] == 1
-    exact = site.report(exact=True)
-    assert (exact["sample_share"], exact["current"]["visitors"]) == (1, people)
-    command = ("analyze", "traffic", site.name, "--from", PERIOD["from"], "--to", PERIOD["to"])
-    assert "sample of 12.5% of the persons" in server.cli(*command, check=0).stderr
-    assert server.cli(*command, "--exact", check=0).stderr == ""
-    site.tamper("part_size = part_size * 3")
-    assert site.report("trend")["totals"][0]["persons"] == site.report("retention")["cohorts"][0]["persons"] == visitors
-    assert site.report("trend", filters={"plan": ""})["totals"][0]["persons"] == visitors
-    listed = site.report("trend", list_persons=True)
-    assert (listed["sample_share"], listed["persons_total"], len(listed["persons"])) == (1 / 8, visitors, visitors / 8)
-    assert "this list is a sample" in server.cli(
-        "analyze", "trend", *command[2:], "--timezone", PERIOD["timezone"], "--list-persons", check=0).stderr
-    assert site.report("funnel", steps=["$pageview", "$identify"])["sample_share"] == 1  # its events are rare
-    site.tamper("part_size = length(offsets)")
+    with site.inflated(too_many_events(site.sql("SELECT getSetting('max_threads')")) // (2 * people)):
+        sampled = site.report()
+        visitors = sampled["current"]["visitors"]
+        assert site.query(f"SELECT max(visitors) FROM ({sampled['sql']})") == [(visitors,)]
+        assert sampled["sample_share"] == 1 / 8 and visitors % 8 == 0 and people / 3 < visitors < people * 2
+        assert sampled["current"]["persons"] == sampled["events"][0]["visitors"] == visitors
+        assert site.report(filters={"page": "/", "event": "$identify"})["current"]["visitors"] == visitors
+        assert site.report(filters={"country": ""})["current"] == sampled["current"]
+        assert "in the sample" in site.report(filters={"page": "/rare"})["hint"]
+        assert "failed on the session table" not in server.log
+        trend, retention = site.report("trend"), site.report("retention")
+        assert trend["sample_share"] == retention["sample_share"] == 1
+        exact = site.report(exact=True)
+        assert (exact["sample_share"], exact["current"]["visitors"]) == (1, people)
+        command = ("analyze", "traffic", site.name, "--from", PERIOD["from"], "--to", PERIOD["to"])
+        assert "sample of 12.5% of the persons" in server.cli(*command, check=0).stderr
+        assert server.cli(*command, "--exact", check=0).stderr == ""
+        site.tamper("part_size = part_size * 3")
+        trend, retention = site.report("trend"), site.report("retention")
+        assert trend["sample_share"] == retention["sample_share"] == 1 / 8
+        assert trend["totals"][0]["persons"] == retention["cohorts"][0]["persons"] == visitors
+        assert site.report("trend", filters={"plan": ""})["totals"][0]["persons"] == visitors
+        listed = site.report("trend", list_persons=True)
+        assert listed["sample_share"] == 1 / 8 and listed["persons_total"] == 8 * len(listed["persons"]) == visitors
+        assert "this list is a sample" in server.cli(
+            "analyze", "trend", *command[2:], "--timezone", PERIOD["timezone"], "--list-persons", check=0).stderr
+        assert site.report("funnel", steps=["$pageview", "$identify"])["sample_share"] == 1  # its events are rare
 
 
 @integration

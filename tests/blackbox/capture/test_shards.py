@@ -10,7 +10,7 @@ from conftest import free_port, verify
 from export_client import ENV, now, server_flags
 from mutation_client import TABLE, edit_database
 from person_client import event, identify
-from session_checks import STORED, stored_events
+from session_checks import STORED, stored_events, too_many_events
 from shard_site import Site, crowd, remove_old_parts_soon, retry_now, run_verify, uuids
 from stored_text import holders
 from test_clickhouse_listener import Project as Dashboard
@@ -354,8 +354,8 @@ def test_a_large_report_samples_whole_persons_on_every_shard(site):
     [(expected,)] = site.query("SELECT uniqExact(person_id) * 8 FROM person_events WHERE cityHash64(person_id) % 8 = 0")
     assert sum(map(int, site.shards.each(f"SELECT sum(part_size) FROM {STORED} WHERE project = '{site.name}'"))) == 640
     with site.paused():  # or a comparison with the events could notice the false sizes, and rebuild the table
-        # The estimate is the sum of part_size. This is a little more than a minute allows.
-        set_sizes(50_000_000 * int(site.shards[0].sql("SELECT getSetting('max_threads')")) // (2 * people))
+        # The estimate is the sum of part_size.
+        set_sizes(too_many_events(site.shards[0].sql("SELECT getSetting('max_threads')")) // (2 * people))
         sampled = traffic()
         assert sampled["sample_share"] == 1 / 8
         assert sampled["current"]["visitors"] == sampled["events"][0]["visitors"] == expected > 0

@@ -1,8 +1,15 @@
 """Compares what a project reads from the session table with the same questions asked of its events."""
+from waiting import QUERY_SECONDS
+
 STORED = "tallyman.sessions_v1"
 LISTS = ("pages", "referrers", "sources", "mediums", "campaigns", "countries", "devices", "browsers", "events",
          "operating_systems", "channels", "hosts", "entry_pages", "exit_pages")
 RATES = ("bounce_rate", "session_seconds")
+
+
+def too_many_events(threads):
+    """A little more than a traffic report reads in full within the tests' time limit."""
+    return 833_000 * QUERY_SECONDS * int(threads)
 
 
 def stored_events(client):

@@ -7,7 +7,8 @@ from typing import TypeVar
 T = TypeVar("T")
 # The limit of every wait, request and command. It only ends a test that hangs, so no slow machine should reach it.
 HANG_SECONDS = int(os.environ.get("HANG_SECONDS", "600"))
-QUERY_TIME = f"{min(HANG_SECONDS, 3600)}s"  # query_time_ms allows an hour at most
+QUERY_SECONDS = min(HANG_SECONDS, 3600)  # query_time_ms allows an hour at most
+QUERY_TIME = f"{QUERY_SECONDS}s"
 
 
 def wait_for(condition: Callable[[], T], what: object = None, seconds: float = HANG_SECONDS) -> T:
