@@ -167,7 +167,9 @@ def compare(sites, requests):
         if response.status != 200:
             return response.status, response.json.get("code") or response.body
         rows = [row | {"corrected_at": None} for row in response.json.get("data", [])]
-        return response.json | {"data": rows, "delivery": None, "statistics": None}
+        # Only the embedded engine can take a zone's rules from the system's file.
+        sql = response.json.get("sql", "").replace("\n'file:", "\n'")
+        return response.json | {"data": rows, "sql": sql, "delivery": None, "statistics": None}
 
     answers = [(request, *(answer(site, *request) for site in sites)) for request in requests]
     differences = [f"{request}\n  {ours!s:.400}\n  {theirs!s:.400}" for request, ours, theirs in answers
