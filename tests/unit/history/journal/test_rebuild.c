@@ -52,6 +52,17 @@ static int gated_open(const char *path, int flags, unsigned mode)
     return fails ? -EACCES : os_real.open(path, flags, mode);
 }
 
+/* A rebuild pauses only for lack of room. One that went on after each pause would pass its bound
+ * within this many. */
+#define PAUSES_AWAITED 10
+static atomic_uint pauses;
+
+static int counted_poll(struct pollfd *fds, unsigned count, int timeout_ms)
+{
+    pauses++;
+    return os_real.poll(fds, count, timeout_ms);
+}
+
 static void gate(bool shut)
 {
     pthread_mutex_lock(&gate_lock);
@@ -80,6 +91,7 @@ static void begin(struct fx *f)
     table = os_real;
     table.pread = gated_pread;
     table.open = gated_open;
+    table.poll = counted_poll;
     os_install(&table);
     fx_start(f, true);
     f->options.threads = true;
@@ -560,9 +572,9 @@ static void test_rebuild_full(void **state)
         pthread_mutex_lock(&gate_lock);
         index_writes_fail = true;
         pthread_mutex_unlock(&gate_lock);
+        pauses = 0;
         fx_open(&f);
-        uint64_t tries = metric_get(METRIC_INDEX_FAILURES);
-        for (unsigned i = 0; metric_get(METRIC_INDEX_FAILURES) < tries + 100; i++) {
+        for (unsigned i = 0; pauses < PAUSES_AWAITED && fx_status(&f).indexing; i++) {
             assert_true(i < hang_ms());
             (void)usleep(1000);
         }
