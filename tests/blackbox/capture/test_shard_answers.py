@@ -2,6 +2,7 @@
 import contextlib
 import copy
 import datetime as dt
+import os
 import random
 import uuid
 
@@ -160,6 +161,11 @@ def sites(request, tmp_path_factory):
         assert "failed on the session table" not in sharded.log
 
 
+def first_difference(*texts):
+    start = max(len(os.path.commonprefix(texts)) - 100, 0)
+    return "\n".join(f"  {text[start:start + 400]}" for text in texts)
+
+
 def compare(sites, requests):
     """Of an error, only the code must be the same. The servers made their corrections at different times."""
     def answer(site, method, path, body):
@@ -168,11 +174,11 @@ def compare(sites, requests):
             return response.status, response.json.get("code") or response.body
         rows = [row | {"corrected_at": None} for row in response.json.get("data", [])]
         # Only the embedded engine can take a zone's rules from the system's file.
-        sql = response.json.get("sql", "").replace("\n'file:", "\n'")
+        sql = response.json.get("sql", "").replace("'file:", "'")
         return response.json | {"data": rows, "sql": sql, "delivery": None, "statistics": None}
 
     answers = [(request, *(answer(site, *request) for site in sites)) for request in requests]
-    differences = [f"{request}\n  {ours!s:.400}\n  {theirs!s:.400}" for request, ours, theirs in answers
+    differences = [f"{request}\n{first_difference(str(ours), str(theirs))}" for request, ours, theirs in answers
                    if ours != theirs]
     assert not differences, "\n".join(differences)
 
