@@ -463,9 +463,8 @@ static void test_the_network(void **state)
 static void test_calls(void **state)
 {
     struct sandbox s;
-    attempt *const refused[] = {trace_parent,    do_mount, new_namespace,
-                                clone_namespace, load_bpf, ring,
-                                faults_of_users, keys,     type_into_terminal};
+    attempt *const refused[] = {do_mount,        new_namespace, clone_namespace,   load_bpf, ring,
+                                faults_of_users, keys,          type_into_terminal};
 
     (void)state;
     fill(&s);
@@ -477,7 +476,12 @@ static void test_calls(void **state)
     assert_int_equal(tried(&s, signal_parent), 0);
 #ifdef SANDBOX_SANITIZED
     assert_int_equal(tried(&s, execute), 0); /* a sanitizer's symbolizer */
+    /* The filter allows ptrace for the leak check, so only Landlock protects the parent. */
+    if (landlock >= FILES) {
+        assert_int_equal(tried(&s, trace_parent), EPERM);
+    }
 #else
+    assert_int_equal(tried(&s, trace_parent), EPERM);
     assert_int_equal(tried(&s, execute), EPERM);
 #endif
 }
