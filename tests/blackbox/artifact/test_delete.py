@@ -175,6 +175,11 @@ def test_a_deletion_says_that_it_waits_for_the_delivery_process(files, make_serv
     refused = files.ask(new, UNVERIFIED)
     assert refused.status == 503 and "`deliver` is off" in refused.json["message"]
     assert files.is_intact(new)
+    files.cli("sinks", "pause")
+    files.server.stop()
+    files.server = make_server(*FLAGS, env=ENV)
+    assert files.remove(files.wait_state(new, "pending"), UNVERIFIED) is None
+    assert new.id not in os.listdir(files.place)
 
 
 def test_a_withheld_receipt_is_never_issued(make_server, minio, workdir):
