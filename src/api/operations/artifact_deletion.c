@@ -18,7 +18,7 @@
 #define INDEX_POLL_MS 50
 #define NOT_INDEXED                                                                           \
     "the delivery process has not yet seen the file; nothing was deleted. Retry, and if the " \
-    "setting `deliver` is off, first turn it on"
+    "setting `deliver` is off, first run `tallyman sinks pause` and turn it on"
 
 struct deleting {
     char id[UPLOAD_ID_LEN + 1];
