@@ -50,9 +50,10 @@ function tryListen(address) {
 
 // Reserves blocks of ports until this process ends, as tests/blackbox/support/ports.py does.
 async function* reservePorts() {
+  const LOWEST = 10100 // browsers and fetch() refuse some ports, of which 10080 is the highest
   const BLOCK = 50
   const [low, high] = fs.readFileSync('/proc/sys/net/ipv4/ip_local_port_range', 'utf8').trim().split(/\s+/).map(Number)
-  for (let first = 10000; first < 65536 - BLOCK; first += BLOCK) {
+  for (let first = LOWEST; first < 65536 - BLOCK; first += BLOCK) {
     if (first + BLOCK > low && first <= high) continue
     if (!(await tryListen({ path: `\0tallyman-test-ports-${first}`.padEnd(108, '\0') }))) continue
     for (let port = first; port < first + BLOCK; port++) {

@@ -14,6 +14,10 @@ def test_no_port_is_returned_twice():
     assert len(set(taken)) == len(taken)
 
 
+def test_no_port_is_one_that_browsers_refuse():
+    assert min(ports.blocks()) > 10080
+
+
 def test_another_process_skips_a_reserved_block():
     first = ports.free_port() // ports.BLOCK * ports.BLOCK
     script = f"import ports; print(list(ports.reserve([{first}])))"
@@ -29,3 +33,4 @@ def test_a_block_of_the_javascript_tests_is_skipped():
                           stdout=subprocess.PIPE) as node:
         one, two = json.loads(node.stdout.readline())
         assert one != two and list(ports.reserve([one // ports.BLOCK * ports.BLOCK])) == []
+        assert one >= ports.LOWEST

@@ -11,6 +11,7 @@ import socket
 import threading
 from collections.abc import Iterator
 
+LOWEST = 10100  # browsers and fetch() refuse some ports, of which 10080 is the highest
 BLOCK = 50
 _reservations: list[socket.socket] = []
 _lock = threading.Lock()
@@ -19,7 +20,7 @@ _lock = threading.Lock()
 def blocks() -> list[int]:
     """The first port of each block. The kernel gives none of their ports to a connection or a listener on port 0."""
     low, high = map(int, pathlib.Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
-    return [first for first in range(10000, 65536 - BLOCK, BLOCK) if first + BLOCK <= low or first > high]
+    return [first for first in range(LOWEST, 65536 - BLOCK, BLOCK) if first + BLOCK <= low or first > high]
 
 
 def _bind(sock: socket.socket, address: str | tuple[str, int]) -> bool:
