@@ -16,9 +16,10 @@
 
 #define INDEX_WAIT_NS (2 * NS_PER_S) /* for a file that has only just been accepted */
 #define INDEX_POLL_MS 50
-#define NOT_INDEXED                                                                           \
-    "the delivery process has not yet seen the file; nothing was deleted. Retry, and if the " \
-    "setting `deliver` is off, first run `tallyman sinks pause` and turn it on"
+#define NOT_INDEXED                                                                        \
+    "the delivery process has not yet seen the file; nothing was deleted. Retry. If the "  \
+    "setting `deliver` is off, run `tallyman sinks pause`, turn `deliver` on, delete the " \
+    "file, and run `tallyman sinks resume`"
 
 struct deleting {
     char id[UPLOAD_ID_LEN + 1];
