@@ -197,9 +197,9 @@ static void add_hint(struct buf *message, bool embedded)
 }
 
 #define NO_ZONE "Exception: Cannot load time zone"
-#define UUID_ORDER_HINT                                                                    \
-    "reports are slow until events_v2 is migrated; set query_table = on and see tallyman " \
-    "query-table show, or raise the server's query_time_ms"
+#define UUID_ORDER_HINT                                                                      \
+    "reports are slow until events_v2 is migrated or rebuilt; set query_table = on and see " \
+    "tallyman query-table show, or raise the server's query_time_ms"
 
 static bool lacks_columns(const struct manage_query *q)
 {
