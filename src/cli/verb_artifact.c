@@ -245,11 +245,12 @@ static int run(struct command *c)
         code = command_print(c, buf_slice(&answer.body));
         report_pause(buf_slice(&answer.body), &pause_reported);
     }
-    client_answer_free(&answer);
     if (code == EXIT_DONE && waits && !verified) {
-        return command_fail(c, EXIT_FAILED, "%s is not verified at its destination",
-                            *command_value(c, "object_id"));
+        bool deleted = has(buf_slice(&answer.body), "deleted_at");
+        code = command_fail(c, EXIT_FAILED, "%s %s", *command_value(c, "object_id"),
+                            deleted ? "was deleted" : "is not verified at its destination");
     }
+    client_answer_free(&answer);
     return code;
 }
 

@@ -32,8 +32,9 @@
 #define CONNECT_TIMEOUT_S 10
 #define PAUSE_FIRST_MS    100
 #define PAUSE_MAX_MS      5000
-#define STOPPING_MS       2000 /* the retry limit after a signal */
-#define NOTE_MS           1500 /* longer pauses are announced */
+#define STOPPING_MS       2000  /* the retry limit after a signal */
+#define NOTE_MS           1500  /* longer pauses are announced */
+#define EXPLAIN_MS        10000 /* so is the reason for a longer series of 503s */
 
 enum outcome { ANSWERED, BUSY, ABSENT, LOST, BROKEN, STOPPED, NO_MEMORY };
 
@@ -303,68 +304,6 @@ static void note_pause(const struct client *c, enum outcome out, uint64_t ms, co
     }
 }
 
-/* A standby asks for short pauses, which would otherwise add up to minutes of silence. */
-static void note_unavailable(const struct client *c, const struct client_answer *answer)
-{
-    struct err refusal = {0};
-    if (client_refusal(c, answer, &refusal) != 0) {
-        output_error(c->verb, "%s. Retrying for up to %llu s", refusal.text,
-                     (unsigned long long)c->retry_s);
-    }
-}
-
-int client_do(struct client *c, const struct client_request *req, struct client_answer *answer,
-              struct err *e)
-{
-    uint64_t failing_since_ns = 0;
-    bool explained = false;
-    *answer = (struct client_answer){0};
-    buf_init(&answer->body, CLIENT_BODY_MAX);
-    for (unsigned tries = 1;; tries++) {
-        struct attempt t = {.client = c, .req = req, .answer = answer};
-        uint64_t start_ns = os_clock_mono_ns();
-        buf_clear(&answer->body);
-        enum outcome out = try_once(c, &t, e);
-        if (out == ANSWERED) {
-            c->answered = true;
-            return 0;
-        }
-        failing_since_ns = tries == 1 ? start_ns : failing_since_ns;
-        uint64_t pause = next_pause_ms(c, &t, out, tries);
-        uint64_t spent_ms = (os_clock_mono_ns() - failing_since_ns) / 1000000;
-        bool stopping = interrupt_came() && spent_ms + pause > STOPPING_MS;
-        if (pause == UINT64_MAX || stopping || spent_ms + pause > c->retry_s * 1000) {
-            c->answered = c->answered || out == BUSY;
-            return out == BUSY ? 0 : e->code; /* a 429 to the end is the answer */
-        }
-        c->answered = c->answered || out == BUSY;
-        if (out == BUSY && !explained && client_answer_is(answer, 503, "cluster_unavailable")) {
-            note_unavailable(c, answer);
-            explained = true;
-        }
-        note_pause(c, out, pause, e);
-        if (interrupt_came()) {
-            pause_ms(pause);
-        } else {
-            (void)interrupt_pause_ms(pause);
-        }
-    }
-}
-
-void client_answer_free(struct client_answer *answer)
-{
-    buf_free(&answer->body);
-}
-
-bool client_answer_is(const struct client_answer *answer, unsigned status, const char *code)
-{
-    struct slice value;
-    struct slice inner;
-    return answer->status == status &&
-           json_member(buf_slice(&answer->body), SLICE("error"), &value) &&
-           json_string_raw(value, &inner) && json_string_is(inner, slice_cstr(code));
-}
-
 /* Copies the string member of that name into out, cut to fit; "" when there is none. */
 static void text_member(struct slice object, struct slice name, char *out, size_t size)
 {
@@ -397,6 +336,72 @@ static const char *describe_refusal(const struct client *c, const struct client_
     (void)snprintf(out, REFUSAL_SIZE, "%.100s returned %u%s%s%s%s", c->where, answer->status,
                    code[0] != '\0' ? " " : "", code, message[0] != '\0' ? ": " : "", message);
     return out;
+}
+
+/* Short pauses would otherwise add up to minutes of silence. */
+static bool needs_explanation(const struct client_answer *answer, uint64_t spent_ms)
+{
+    return client_answer_is(answer, 503, "cluster_unavailable") ||
+           (answer->status == 503 && spent_ms >= EXPLAIN_MS);
+}
+
+static void note_unavailable(const struct client *c, const struct client_answer *answer)
+{
+    char text[REFUSAL_SIZE];
+    output_error(c->verb, "%s. Retrying for up to %llu s",
+                 describe_refusal(c, answer, REFUSAL_SIZE, text), (unsigned long long)c->retry_s);
+}
+
+int client_do(struct client *c, const struct client_request *req, struct client_answer *answer,
+              struct err *e)
+{
+    uint64_t failing_since_ns = 0;
+    bool explained = false;
+    *answer = (struct client_answer){0};
+    buf_init(&answer->body, CLIENT_BODY_MAX);
+    for (unsigned tries = 1;; tries++) {
+        struct attempt t = {.client = c, .req = req, .answer = answer};
+        uint64_t start_ns = os_clock_mono_ns();
+        buf_clear(&answer->body);
+        enum outcome out = try_once(c, &t, e);
+        if (out == ANSWERED) {
+            c->answered = true;
+            return 0;
+        }
+        failing_since_ns = tries == 1 ? start_ns : failing_since_ns;
+        uint64_t pause = next_pause_ms(c, &t, out, tries);
+        uint64_t spent_ms = (os_clock_mono_ns() - failing_since_ns) / 1000000;
+        bool stopping = interrupt_came() && spent_ms + pause > STOPPING_MS;
+        if (pause == UINT64_MAX || stopping || spent_ms + pause > c->retry_s * 1000) {
+            c->answered = c->answered || out == BUSY;
+            return out == BUSY ? 0 : e->code; /* a 429 to the end is the answer */
+        }
+        c->answered = c->answered || out == BUSY;
+        if (out == BUSY && !explained && needs_explanation(answer, spent_ms)) {
+            note_unavailable(c, answer);
+            explained = true;
+        }
+        note_pause(c, out, pause, e);
+        if (interrupt_came()) {
+            pause_ms(pause);
+        } else {
+            (void)interrupt_pause_ms(pause);
+        }
+    }
+}
+
+void client_answer_free(struct client_answer *answer)
+{
+    buf_free(&answer->body);
+}
+
+bool client_answer_is(const struct client_answer *answer, unsigned status, const char *code)
+{
+    struct slice value;
+    struct slice inner;
+    return answer->status == status &&
+           json_member(buf_slice(&answer->body), SLICE("error"), &value) &&
+           json_string_raw(value, &inner) && json_string_is(inner, slice_cstr(code));
 }
 
 int client_refusal(const struct client *c, const struct client_answer *answer, struct err *e)

@@ -119,7 +119,8 @@ def test_the_command_asks_first_and_names_the_delivered_files(files):
     assert str(files.place) in printed and f"{file.id}/{file.name}.manifest.jsonl\n" in printed
     assert file.traces(files.server.data) == []
     assert files.cli("artifact", "delete", file.id, "--yes").stdout == f"file {file.id} deleted\n"
-    assert "\ndeleted " in files.cli("artifact", file.id, "--wait", check=1).stdout
+    waited = files.cli("artifact", file.id, "--wait", check=1)
+    assert "\ndeleted " in waited.stdout and f"{file.id} was deleted" in waited.stderr
     printed = files.cli("artifact", "delete", files.name, second.id, "--yes", "--wait", "--json").stdout
     assert json.loads(printed)["destination"]["identifier"] == second.id
 
@@ -174,6 +175,11 @@ def test_a_deletion_says_that_it_waits_for_the_delivery_process(files, make_serv
     new = files.upload()
     refused = files.ask(new, UNVERIFIED)
     assert refused.status == 503 and "`deliver` is off" in refused.json["message"]
+    command = [BINARY, "artifact", "delete", new.id, "--yes", "--retry", str(HANG_SECONDS), "--data", files.server.data]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as retrying:
+        note = retrying.stderr.readline()
+        retrying.kill()
+    assert f"{refused.json['message']}. Retrying for up to" in note
     assert files.is_intact(new)
     files.cli("sinks", "pause")
     files.server.stop()
