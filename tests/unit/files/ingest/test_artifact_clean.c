@@ -303,10 +303,14 @@ static void test_a_start_finishes_acceptances_and_clears_up(void **state)
     (void)state;
     kit_create(k, TEXT);
     put(k, "", TEXT);
-    (void)snprintf(path, sizeof path, "%s/receipts/.receipt-%s", k->dir, k->id);
-    FILE *f = fopen(path, "wb");
-    assert_non_null(f);
-    assert_int_equal(fclose(f), 0);
+    /* The last one shows the removal, since the thread uses the first name again to accept. */
+    const char *const ids[] = {k->id, "0123456789abcdef0123456789abcdef"};
+    for (size_t i = 0; i < 2; i++) {
+        (void)snprintf(path, sizeof path, "%s/receipts/.receipt-%s", k->dir, ids[i]);
+        FILE *f = fopen(path, "wb");
+        assert_non_null(f);
+        assert_int_equal(fclose(f), 0);
+    }
     kit_close(k);
     kit_open(k, &options, NULL);
     assert_int_equal(artifact_start(k->artifact, k->server, &e), 0);
