@@ -348,7 +348,7 @@ def test_adoption_refuses_events_in_the_embedded_engine_until_they_are_moved(ins
     assert client.server.status["problems"] == []
 
 
-# The omitted tests need files, the embedded engine, no ClickHouse at all, a damaged database, a lost key or a restore.
+# The omitted tests need files, the embedded engine, no ClickHouse at all, damaged data, a lost key or a restore.
 SUITES = {
     "api/test_project_deletion.py": "kill_at_each_step or during_capture or files_block",
     "capture/test_capture.py": "embedded",
@@ -363,7 +363,7 @@ SUITES = {
     "pipeline/test_exports.py": "each_process_is_killed or restored or from_after_the_backup",
     "pipeline/test_webhook_recovery.py": "restore",
     "pipeline/test_webhooks.py": "lost_key or restore or damaged_held or despite_kills or rebuilt_feed "
-                                 "or starting_engine",
+                                 "or starting_engine or waits_at_damage",
 }
 
 
