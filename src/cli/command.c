@@ -318,6 +318,13 @@ static bool confirm(const struct command *c)
     if (!output_is_terminal(STDIN_FILENO)) {
         return command_fail(c, false, "this cannot be undone; add --yes to confirm");
     }
+    struct buf operands = {0};
+
+    command_put_operands(&operands, c);
+    if (operands.len > 0) {
+        output_error(c->target.verb, "%.*s", (int)operands.len, operands.ptr);
+    }
+    buf_free(&operands);
     output_error(c->target.verb, "%s? This cannot be undone. Type yes to confirm:", c->op->summary);
     return command_read_yes() || command_fail(c, false, "cancelled");
 }

@@ -209,6 +209,10 @@ static int build_request(const struct command *c, struct buf parts[3])
         } else if (is_bad_number(f, c->values[i])) {
             r = err_set(&e, ERR_USAGE, "must be a number from %lld to %lld", (long long)f->min,
                         (long long)(f->max != 0 ? f->max : INT64_MAX));
+        } else if (f->in == IN_PATH && c->values[i][0] == '\0') {
+            /* The exit code is that of any other ID that names nothing. */
+            return command_fail(c, EXIT_FAILED, "%s is empty",
+                                command_operand_name(c->op, f, name));
         } else if (f->in == IN_PATH) {
             buf_put(&parts[IN_PATH], path, strcspn(path, "{"));
             api_put_path(&parts[IN_PATH], "", slice_cstr(c->values[i]));

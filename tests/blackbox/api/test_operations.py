@@ -228,12 +228,21 @@ def test_destructive_commands_need_confirmation(api, flags, typed, revoked):
     keyboard, terminal = pty.openpty()
     try:
         os.write(keyboard, typed or b"")
-        api.server.cli("key", "revoke", "--instance", key["id"], *flags, check=0 if revoked else 2,
-                       stdin=terminal if typed else subprocess.DEVNULL)
+        result = api.server.cli("key", "revoke", "--instance", key["id"], *flags, check=0 if revoked else 2,
+                                stdin=terminal if typed else subprocess.DEVNULL)
     finally:
         os.close(keyboard)
         os.close(terminal)
     assert api("get-status", key["token"]).status == (401 if revoked else 200)
+    assert (f'KEY_ID "{key["id"]}"' in result.stderr) == (typed is not None)
+
+
+@pytest.mark.parametrize("command, operand", [(("artifact", "delete", "", "--yes"), "OBJECT_ID"),
+                                              (("artifact", ""), "OBJECT_ID"),
+                                              (("key", "revoke", "files", ""), "KEY_ID"),
+                                              (("key", "list", ""), "PROJECT")])
+def test_an_empty_operand_is_named(api, command, operand):
+    assert api.server.cli(*command, check=1).stderr.endswith(f": {operand} is empty\n")
 
 
 def test_json_options(api, workdir):
