@@ -125,6 +125,9 @@ static void put_hint(struct buf *message, const char *hint)
         (void)snprintf(name, sizeof name, "%s", last);
     }
     message->len -= strlen(name) + 1;
+    if (message->len > 0 && message->ptr[message->len - 1] != '.') {
+        buf_put_char(message, '.');
+    }
     buf_printf(message, " Hint: %s%s", hint, name);
     buf_put_char(message, '\0');
 }

@@ -366,7 +366,8 @@ def test_a_report_that_times_out_in_uuid_order_advises_the_migration():
     with serving("embedded", "--query-time-ms", "10ms", "--query-table", "off") as server:
         site = Site(server)
         site.send(view("ann", 100))
-        assert "set query_table = on" in site.call("get-traffic", "traffic", None, PERIOD)["message"]
+        message = site.call("get-traffic", "traffic", None, PERIOD)["message"]
+        assert ". Hint: reports are slow until events_v2 is migrated or rebuilt; set query_table = on" in message
 
 
 def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
