@@ -34,7 +34,7 @@
 #define PAUSE_MAX_MS      5000
 #define STOPPING_MS       2000  /* the retry limit after a signal */
 #define NOTE_MS           1500  /* longer pauses are announced */
-#define EXPLAIN_MS        10000 /* so is the reason for a longer series of 503s */
+#define EXPLAIN_MS        10000 /* 503s that last this long are explained */
 
 enum outcome { ANSWERED, BUSY, ABSENT, LOST, BROKEN, STOPPED, NO_MEMORY };
 

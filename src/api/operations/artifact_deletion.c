@@ -19,7 +19,7 @@
 #define NOT_INDEXED                                                                        \
     "the delivery process has not yet seen the file; nothing was deleted. Retry. If the "  \
     "setting `deliver` is off, run `tallyman sinks pause`, turn `deliver` on, delete the " \
-    "file as unverified, and run `tallyman sinks resume`"
+    "file with --unverified or ?unverified=true, and run `tallyman sinks resume`"
 
 struct deleting {
     char id[UPLOAD_ID_LEN + 1];

@@ -175,6 +175,7 @@ def test_a_deletion_says_that_it_waits_for_the_delivery_process(files, make_serv
     new = files.upload()
     refused = files.ask(new, UNVERIFIED)
     assert refused.status == 503 and "`deliver` is off" in refused.json["message"]
+    assert refused.json["message"].endswith("--unverified or ?unverified=true, and run `tallyman sinks resume`")
     command = [BINARY, "artifact", "delete", new.id, "--yes", "--retry", str(HANG_SECONDS), "--data", files.server.data]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as retrying:
         note = retrying.stderr.readline()
