@@ -313,18 +313,27 @@ bool command_read_yes(void)
     return os_read(STDIN_FILENO, reply, sizeof reply - 1) > 0 && strcmp(reply, "yes\n") == 0;
 }
 
+/* The command line may have come from shell variables, so the prompt shows their values. */
+static void show_inputs(const struct command *c)
+{
+    char name[COMMAND_NAME_SIZE];
+
+    for (size_t i = 0; command_input(c->op, i) != NULL; i++) {
+        const struct field *f = command_input(c->op, i);
+
+        if (c->values[i] != NULL) {
+            output_error(c->target.verb, "%s \"%s\"", command_operand_name(c->op, f, name),
+                         c->values[i]);
+        }
+    }
+}
+
 static bool confirm(const struct command *c)
 {
     if (!output_is_terminal(STDIN_FILENO)) {
         return command_fail(c, false, "this cannot be undone; add --yes to confirm");
     }
-    struct buf operands = {0};
-
-    command_put_operands(&operands, c);
-    if (operands.len > 0) {
-        output_error(c->target.verb, "%.*s", (int)operands.len, operands.ptr);
-    }
-    buf_free(&operands);
+    show_inputs(c);
     output_error(c->target.verb, "%s? This cannot be undone. Type yes to confirm:", c->op->summary);
     return command_read_yes() || command_fail(c, false, "cancelled");
 }

@@ -28,7 +28,7 @@ bool command_is_project_name(const char *text);
 
 /* Appends a form such as "tallyman key revoke PROJECT KEY_ID". */
 void command_put_synopsis(struct buf *b, const struct operation *op);
-/* Appends the operands that a 404 or a prompt concerns, as `PROJECT "shop", KEY_ID "7"`. */
+/* Appends the operands that a 404 may concern, as `PROJECT "shop", KEY_ID "7"`. */
 void command_put_operands(struct buf *b, const struct command *c);
 
 /* These print one line and return EXIT_USAGE. `typed` is NULL if there is no subcommand. */

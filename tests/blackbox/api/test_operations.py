@@ -221,20 +221,35 @@ def test_wide_scopes_print_a_warning(api):
         assert ("warning" in result.stderr) == (scope in IMPLIED)
 
 
+@contextlib.contextmanager
+def terminal_with(typed):
+    keyboard, terminal = pty.openpty()
+    try:
+        os.write(keyboard, typed)
+        yield terminal
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
 @pytest.mark.parametrize("flags, typed, revoked", [((), None, False), (("--yes",), None, True),
                                                    ((), b"no\n", False), ((), b"yes\n", True)])
 def test_destructive_commands_need_confirmation(api, flags, typed, revoked):
     key = api("create-instance-key", api.admin).json
-    keyboard, terminal = pty.openpty()
-    try:
-        os.write(keyboard, typed or b"")
+    with terminal_with(typed or b"") as terminal:
         result = api.server.cli("key", "revoke", "--instance", key["id"], *flags, check=0 if revoked else 2,
                                 stdin=terminal if typed else subprocess.DEVNULL)
-    finally:
-        os.close(keyboard)
-        os.close(terminal)
     assert api("get-status", key["token"]).status == (401 if revoked else 200)
     assert (f'KEY_ID "{key["id"]}"' in result.stderr) == (typed is not None)
+
+
+@pytest.mark.parametrize("command, target", [
+    (("saved-query", "delete", "files", "weekly"), 'NAME "weekly"'),
+    (("event", "erase", "files", "--distinct-id", "Zoë\x1b[2J"), 'DISTINCT_ID "Zoë?[2J"')])
+def test_a_prompt_names_what_it_deletes(api, command, target):
+    with terminal_with(b"no\n") as terminal:
+        shown = api.server.cli(*command, check=2, stdin=terminal).stderr.partition("Type yes")[0]
+    assert 'PROJECT "files"' in shown and target in shown
 
 
 @pytest.mark.parametrize("command, operand", [(("artifact", "delete", "", "--yes"), "OBJECT_ID"),
@@ -243,6 +258,10 @@ def test_destructive_commands_need_confirmation(api, flags, typed, revoked):
                                               (("key", "list", ""), "PROJECT")])
 def test_an_empty_operand_is_named(api, command, operand):
     assert api.server.cli(*command, check=1).stderr.endswith(f": {operand} is empty\n")
+
+
+def test_a_usage_error_comes_before_an_empty_operand(api):
+    assert "--days: must be a number" in api.server.cli("event-retention", "preview", "", "--days", "x", check=2).stderr
 
 
 def test_json_options(api, workdir):
