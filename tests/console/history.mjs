@@ -66,6 +66,8 @@ export function historyTests() {
     assert(erased.includes('"(erased)"') && kept.includes('"null"'), erased + kept);
     await open('history?to=soon');
     await see('The last day must be a date');
+    await open('history?from=2026-03-02&to=2026-03-01');
+    await see('The first day is after the last day');
   });
 
   test('a key is limited to sources of the history', async () => {

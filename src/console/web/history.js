@@ -95,6 +95,9 @@ function queryOf({ source, stream, kind, record_key, text, from, to }) {
   if (to && Number.isNaN(Date.parse(to))) {
     throw new Error('The last day must be a date like 2026-03-31.');
   }
+  if (Date.parse(from) >= Date.parse(to) + DAY_MS) {
+    throw new Error('The first day is after the last day.');
+  }
   const until = to && new Date(Date.parse(to) + DAY_MS).toISOString();
   return { source, stream, kind, record_key, contains: text, since: from, until };
 }
