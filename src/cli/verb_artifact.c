@@ -9,6 +9,7 @@
 #define NAME_WIDTH    10
 #define PAUSE_MS      250
 #define DELETE_WAIT_S 60
+#define EXPLAIN_POLLS 12 /* a deletion that takes this many says why */
 
 static bool waits;
 static uint64_t wait_s; /* 0: for as long as it takes */
@@ -289,23 +290,22 @@ static bool print_destination(struct slice deletion)
     return true;
 }
 
-static int report_pending(struct command *c, struct slice deletion)
+static void report_pending(const struct command *c, struct slice deletion, const char *next)
 {
     struct slice cause = api_text(deletion, "last_error");
     if (cause.len == 0) {
         cause = SLICE("it may be waiting for a transfer, a backup or `tallyman verify`, or the "
                       "setting `deliver` is off");
     }
-    return command_fail(c, EXIT_FAILED,
-                        "the deletion is recorded but not finished: %.*s. The server continues; "
-                        "repeat the command to wait for it",
-                        (int)cause.len, cause.ptr);
+    output_error(c->target.verb, "the deletion is recorded but not finished: %.*s. %s",
+                 (int)cause.len, cause.ptr, next);
 }
 
 /* Only the first response is sure to name the destination, so it is printed at once. */
 static int run_delete(struct command *c)
 {
     uint64_t start = os_clock_mono_ns(), limit_s = waits ? wait_s : DELETE_WAIT_S;
+    uint64_t polls = 0;
     struct client_answer response;
     int code = command_send(c, &response);
 
@@ -315,12 +315,17 @@ static int run_delete(struct command *c)
     }
     while (code == EXIT_DONE && response.status == 202 &&
            (limit_s == 0 || (os_clock_mono_ns() - start) / NS_PER_S < limit_s)) {
+        if (++polls == EXPLAIN_POLLS) {
+            report_pending(c, buf_slice(&response.body), "Still waiting");
+        }
         client_answer_free(&response);
         pause_ms(PAUSE_MS);
         code = command_send(c, &response);
     }
     if (code == EXIT_DONE && response.status == 202) {
-        code = report_pending(c, buf_slice(&response.body));
+        report_pending(c, buf_slice(&response.body),
+                       "The server continues; repeat the command to wait for it");
+        code = EXIT_FAILED;
     } else if (code == EXIT_DONE && !c->json) {
         output_printf("file %s deleted\n", *command_value(c, "object_id"));
     }

@@ -296,7 +296,7 @@ test('deleting an unverified file warns that it may be the only copy', async () 
   await click('Delete');
   await see('its only copy', dialog);
   await click('Delete unverified file');
-  await see('File deleted', dialog);
+  await see('Deletion recorded', dialog);
   await until('the bytes are gone', async () => !(await server.api(`/api/v1/artifacts/${id}`)).local.present);
   await server.cli('sinks', 'resume');
 });
@@ -408,6 +408,18 @@ test('an issuer outage needs attention', async () => {
   await open('overview');
   await see('returned HTTP 503', page.getByRole('listitem').filter({ hasText: 'Access tokens are refused' }));
   await audit('issuer');
+});
+
+test('the files view says when delivery is off', async () => {
+  await page.goto('about:blank');
+  await server.stop();
+  await server.start('--deliver', 'off');
+  await page.goto((await server.cli('console')).trim());
+  await see('Free disk space');
+  await open('files');
+  await see('new files are not listed, counted or delivered, and deletions wait');
+  assert.equal(await page.getByText('Nothing is waiting').count(), 0);
+  await audit('deliver-off');
 });
 
 test('lost events need attention', async () => {

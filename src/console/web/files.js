@@ -11,7 +11,9 @@ import {
   field,
   form,
   jsonBlock,
+  notice,
   pageHeader,
+  prose,
   select,
   stats,
   table,
@@ -39,6 +41,10 @@ const STATES = {
 };
 /** @type {Record<string, string>} */
 const TASKS = { build: 'Packaging', send: 'Sending', verify: 'Verifying' };
+const DELETION_WAITS =
+  'The server removes its data in the background. That waits for any running transfer, backup or verification, and while file delivery is off.';
+const DELIVER_OFF =
+  'The setting `deliver` is off. Unless you run `tallyman deliver`, new files are not listed, counted or delivered, and deletions wait.';
 
 /** @param {string} state */
 const stateBadge = (state) => badge(...(STATES[state] ?? [state]));
@@ -52,8 +58,8 @@ function destinationPath({ sink, location, identifier, files }) {
 
 /** @param {Json | null | undefined} destination */
 const showDeletion = (destination) =>
-  showDetails('File deleted', [
-    h('p', {}, 'The server removes its data in the background, once any transfer has ended.'),
+  showDetails('Deletion recorded', [
+    h('p', {}, DELETION_WAITS),
     destination && h('p', {}, 'Nothing is deleted at the destination. Remove these yourself:'),
     ...(destination?.files ?? []).map((/** @type {Json} */ file) =>
       h('p', {}, code(destinationPath({ ...destination, files: [file] }))),
@@ -176,14 +182,17 @@ const summary = (signal) =>
     } = artifacts.delivery;
     const oldest = delivery.oldest_pending_at;
     const rows = transfers(artifacts);
+    const isOff = artifacts.deliver.state === 'off';
+    const idle = isOff ? 'New files may be waiting' : 'Nothing is waiting';
     return [
       problemList(problems.filter(concernsFiles)),
+      isOff && notice(prose(DELIVER_OFF)),
       stats(
         ['Uploading now', number(artifacts.writers), `${bytes(artifacts.reserved_bytes)} reserved`],
         [
           'In delivery',
           number(pending + sending + sent + retrying),
-          oldest ? `Oldest arrived ${relative(oldest)}` : 'Nothing is waiting',
+          oldest ? `Oldest arrived ${relative(oldest)}` : idle,
         ],
         ['Parked', number(delivery.parked), 'Waiting for you'],
         ['Verified', number(delivery.verified), 'Confirmed at the destination'],

@@ -167,6 +167,14 @@ def test_an_unfinished_put_sends_a_deleted_file_only_on_request(files, workdir, 
     assert len(list(files.server.data.glob("receipts/*.json"))) == 2 + wanted
 
 
+def first_message_of_deletion(files, file, wait_option):
+    command = [BINARY, "artifact", "delete", file.id, "--yes", wait_option, str(HANG_SECONDS)]
+    with subprocess.Popen([*command, "--data", files.server.data], stderr=subprocess.PIPE, text=True) as waiting:
+        message = waiting.stderr.readline()
+        waiting.kill()
+    return message
+
+
 def test_a_deletion_says_that_it_waits_for_the_delivery_process(files, make_server):
     indexed = files.verified()
     files.server.stop()
@@ -176,11 +184,8 @@ def test_a_deletion_says_that_it_waits_for_the_delivery_process(files, make_serv
     refused = files.ask(new, UNVERIFIED)
     assert refused.status == 503 and "`deliver` is off" in refused.json["message"]
     assert refused.json["message"].endswith("--unverified or ?unverified=true, and run `tallyman sinks resume`")
-    command = [BINARY, "artifact", "delete", new.id, "--yes", "--retry", str(HANG_SECONDS), "--data", files.server.data]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as retrying:
-        note = retrying.stderr.readline()
-        retrying.kill()
-    assert f"{refused.json['message']}. Retrying for up to" in note
+    assert f"{refused.json['message']}. Retrying for up to" in first_message_of_deletion(files, new, "--retry")
+    assert "`deliver` is off. Still waiting" in first_message_of_deletion(files, indexed, "--wait")
     assert files.is_intact(new)
     files.cli("sinks", "pause")
     files.server.stop()
