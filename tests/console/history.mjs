@@ -68,6 +68,7 @@ export function historyTests() {
     await see('The last day must be a date');
     await open('history?from=2026-03-02&to=2026-03-01');
     await see('The first day is after the last day');
+    assert.equal(await page.getByRole('button', { name: 'Try again' }).count(), 0);
   });
 
   test('a key is limited to sources of the history', async () => {

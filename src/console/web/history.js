@@ -93,10 +93,10 @@ const COLUMNS = [
 /** @param {Json} params */
 function queryOf({ source, stream, kind, record_key, text, from, to }) {
   if (to && Number.isNaN(Date.parse(to))) {
-    throw new Error('The last day must be a date like 2026-03-31.');
+    throw new RangeError('The last day must be a date like 2026-03-31.');
   }
   if (Date.parse(from) >= Date.parse(to) + DAY_MS) {
-    throw new Error('The first day is after the last day.');
+    throw new RangeError('The first day is after the last day.');
   }
   const until = to && new Date(Date.parse(to) + DAY_MS).toISOString();
   return { source, stream, kind, record_key, contains: text, since: from, until };
@@ -184,7 +184,10 @@ function eventList(signal) {
       return;
     }
     replace(list, loading());
-    const content = await renderPage(chosen, current).catch((error) => failure(error, show));
+    // A retry cannot help with wrong days, and would discard their correction.
+    const content = await renderPage(chosen, current).catch((error) =>
+      failure(error, error instanceof RangeError ? undefined : show),
+    );
     if (!current.aborted) replace(list, content);
   }
 
