@@ -410,7 +410,11 @@ test('an issuer outage needs attention', async () => {
   await audit('issuer');
 });
 
-test('the files view says when delivery is off', async () => {
+test('the files view says when delivery is off, and that a deletion waits', async () => {
+  fs.writeFileSync(`${work}/waiting.txt`, 'waiting');
+  fs.mkdirSync(`${work}/albums`);
+  await server.cli('project', 'create', 'photos', '--directory', `${work}/albums`, '--retention', '1d');
+  await server.cli('put', 'photos', `${work}/waiting.txt`, '--verified');
   await page.goto('about:blank');
   await server.stop();
   await server.start('--deliver', 'off');
@@ -420,6 +424,13 @@ test('the files view says when delivery is off', async () => {
   await see('new files are not listed, counted or delivered, and deletions wait');
   assert.equal(await page.getByText('Nothing is waiting').count(), 0);
   await audit('deliver-off');
+  await click('waiting.txt');
+  await click('Delete');
+  await click('Delete file');
+  await see('Deletion recorded', dialog);
+  await click('Close');
+  await click('waiting.txt');
+  await see('Waiting for removal', dialog);
 });
 
 test('lost events need attention', async () => {

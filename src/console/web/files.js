@@ -109,6 +109,7 @@ async function showFile(id) {
   const withheld = found.deleted_at ? 410 : 503;
   const issued = accepted && (await api(`/api/v1/receipts/${objectId}`, { allow: withheld }));
   const receipt = issued && !issued.error ? issued : record?.receipt;
+  const whilePresent = found.deleted_at ? 'Waiting for removal' : 'Kept';
   const save = () => download(`${objectId}.receipt.json`, new Blob([JSON.stringify(receipt)]));
   showDetails(
     filename || 'File',
@@ -120,7 +121,7 @@ async function showFile(id) {
         Deleted: found.deleted_at && time(found.deleted_at),
         Destination: delivery?.sink && code(destinationPath(delivery)),
         Error: delivery?.error,
-        'Local copy': local?.present ? 'Kept' : 'Removed',
+        'Local copy': local?.present ? whilePresent : 'Removed',
         Released: release && time(release.released_at),
         Archived: archive && time(archive.archived_at),
         'Ledger part':
