@@ -173,6 +173,9 @@ void command_put_operands(struct buf *b, const struct command *c)
         if (c->values[i] != NULL && (f->in == IN_PATH || f == command_project(c->op))) {
             buf_printf(b, "%s%s \"%.100s\"", b->len > 0 ? ", " : "",
                        command_operand_name(c->op, f, name), c->values[i]);
+            if (c->values[i][0] == '\0') {
+                buf_put_cstr(b, " is empty");
+            }
             not_number = f->type == FIELD_ID && !args_u64(c->values[i], &number) ? f : not_number;
             count += command_is_operand(c->op, f) ? 1 : 0;
         }

@@ -190,7 +190,6 @@ static bool is_bad_number(const struct field *f, const char *value)
 static int build_request(const struct command *c, struct buf parts[3])
 {
     const char *path = c->op->path;
-    const struct field *empty_id = NULL;
     char name[COMMAND_NAME_SIZE];
     struct err e = {0};
 
@@ -214,9 +213,6 @@ static int build_request(const struct command *c, struct buf parts[3])
             buf_put(&parts[IN_PATH], path, strcspn(path, "{"));
             api_put_path(&parts[IN_PATH], "", slice_cstr(c->values[i]));
             path += strcspn(path, "}") + 1;
-            if (c->values[i][0] == '\0') {
-                empty_id = f;
-            }
         } else if (f->in == IN_QUERY) {
             net_put_query(&parts[IN_QUERY], f->name, slice_cstr(c->values[i]));
         } else {
@@ -225,10 +221,6 @@ static int build_request(const struct command *c, struct buf parts[3])
         if (r != 0) {
             return command_fail(c, EXIT_USAGE, "--%s: %s", command_option_name(f, name), e.text);
         }
-    }
-    if (empty_id != NULL) { /* exits like any other ID that names nothing */
-        return command_fail(c, EXIT_FAILED, "%s is empty",
-                            command_operand_name(c->op, empty_id, name));
     }
     buf_put(&parts[IN_PATH], path, strlen(path) + 1);
     buf_put_char(&parts[IN_QUERY], '\0');

@@ -9,7 +9,7 @@
 #define NAME_WIDTH    10
 #define PAUSE_MS      250
 #define DELETE_WAIT_S 60
-#define EXPLAIN_POLLS 12 /* a deletion that takes this many says why */
+#define EXPLAIN_POLLS 12 /* after this many polls, a waiting deletion prints its reason */
 
 static bool waits;
 static uint64_t wait_s; /* 0: for as long as it takes */

@@ -257,7 +257,8 @@ def test_a_prompt_names_what_it_deletes(api, command, target):
                                               (("key", "revoke", "files", ""), "KEY_ID"),
                                               (("key", "list", ""), "PROJECT")])
 def test_an_empty_operand_is_named(api, command, operand):
-    assert api.server.cli(*command, check=1).stderr.endswith(f": {operand} is empty\n")
+    error = api.server.cli(*command, check=1).stderr
+    assert f'{operand} "" is empty' in error and "not_found" in error
 
 
 def test_a_usage_error_comes_before_an_empty_operand(api):
