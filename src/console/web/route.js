@@ -1,6 +1,6 @@
 // The parameters in the URL's fragment, as in #/projects/shop/traffic?range=7d. They make every view a link.
 
-export const routePath = () => location.hash.split('?')[0];
+export const routePath = () => location.hash.split('?')[0] || '#/';
 
 export const routeParams = () => new URLSearchParams(location.hash.slice(routePath().length));
 
