@@ -933,7 +933,7 @@ MUTANTS = [
     ("values-structure-unchecked", "a DEFAULT in values() calls a function that the allowlist refuses",
      [("src/events/query/gate.c", "return passes ||", "return passes || line.len != 0 ||")], ["query"]),
     ("no-strict-run", "an error shows another project's index entries",
-     [(VIEWS, "code != 0 && code != 159", "code == 1 && code != 159")], ["shared parts"]),
+     [(VIEWS, "code != 0 && code != CODE_TIMEOUT", "code == 1 && code != CODE_TIMEOUT")], ["shared parts"]),
     ("reader-self-test-ignored", "a reader without a row policy is used",
      [("src/events/clickhouse/readers/reader_check.c", "(tables >> i & 1) != 0", "(tables >> i & 1) != 0 && i == 0")], ["readers"]),
     ("reader-reads-tables", "a query reads erased rows from the table behind a view",

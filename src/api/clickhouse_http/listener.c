@@ -10,7 +10,7 @@
 #include "api/query/api_query.h"
 #include "base/base64.h"
 #include "events/ingest/decode.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 
 #define BODY_BYTES_MAX       (512u << 10)
 #define CREDENTIAL_BYTES_MAX 256u

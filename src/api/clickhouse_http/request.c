@@ -6,8 +6,8 @@
 
 #include "base/hash.h"
 #include "events/engine/engine_protocol.h"
-#include "events/query/code.h"
 #include "events/query/rewrite.h"
+#include "events/schema/code.h"
 #include "events/schema/sql.h"
 #include "net/net.h"
 #include "os/os.h"

@@ -60,7 +60,9 @@ static void remove_all(struct buf *text, struct slice first, struct slice last)
 /* Errors that the query's author cannot fix: overload, a lost session, a removed user, a proxy. */
 static bool is_outage(int code)
 {
-    return code == 0 || code == 202 || code == 372 || code == 373 || code == 439 || code == 516;
+    return code == 0 || code == CODE_TOO_MANY_QUERIES || code == CODE_SESSION_NOT_FOUND ||
+           code == CODE_SESSION_IS_LOCKED || code == CODE_CANNOT_SCHEDULE_TASK ||
+           code == CODE_AUTHENTICATION_FAILED;
 }
 
 /* ClickHouse's own message names hosts instead of shards. */
@@ -69,11 +71,13 @@ static void blame_shard(struct manage_query *q)
     const struct script like = {.target = q->m->clickhouse, .cancel = &q->m->cancel};
     struct sink_result result;
     struct err e = {.text = "the connection to a shard was lost; try again"};
+    bool ended_early =
+        q->clickhouse == CODE_READ_AFTER_EOF || q->clickhouse == CODE_CANNOT_READ_ALL_DATA;
 
     if (!shards_check(&like, &result)) {
         shards_error(&result, &e);
-    } else if (q->clickhouse <= 33 && !q->text.failed && !strstr(q->text.ptr, "while receiving")) {
-        return; /* 32 and 33 also mean that a text in the query ended early, as in toUInt8('') */
+    } else if (ended_early && !q->text.failed && !strstr(q->text.ptr, "while receiving")) {
+        return; /* a text in the query can end early too, as in toUInt8('') */
     }
     q->clickhouse = 0;
     manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, e.text);
@@ -138,7 +142,8 @@ static bool passes_gate(void *ctx, struct slice sql)
             return true;
         }
     }
-    buf_printf(&message, "Code: 497. DB::Exception: %s. (ACCESS_DENIED)", reason);
+    buf_printf(&message, "Code: %d. DB::Exception: %s. (ACCESS_DENIED)", CODE_ACCESS_DENIED,
+               reason);
     manage_query_refused(a->q, 403, 0, buf_slice(&message));
     buf_free(&message);
     return false;

@@ -15,7 +15,7 @@
 #include "base/spreadsheet.h"
 #include "events/engine/engine_protocol.h"
 #include "events/parts/guard.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"

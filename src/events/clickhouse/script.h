@@ -13,7 +13,7 @@
 #include "events/clickhouse/hold.h"
 #include "events/clickhouse/shards.h"
 #include "events/clickhouse/statement.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 #include "events/schema/events_schema.h"
 
 #define SCRIPT_SLOW_MS 3600000u

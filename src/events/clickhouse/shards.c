@@ -46,8 +46,10 @@ void shards_init(struct shards *shards, struct clickhouse_options *all, const ch
 
 bool shards_may_have_failed(int code)
 {
-    /* A lost connection (32, 33), a timeout, a network error, no connection, no current replica. */
-    return code == 32 || code == 33 || code == 209 || code == 210 || code == 279 || code == 369;
+    /* A lost connection gives one of the first two. */
+    return code == CODE_READ_AFTER_EOF || code == CODE_CANNOT_READ_ALL_DATA ||
+           code == CODE_SOCKET_TIMEOUT || code == CODE_NETWORK_ERROR ||
+           code == CODE_ALL_CONNECTIONS_FAILED || code == CODE_ALL_REPLICAS_STALE;
 }
 
 void shards_put_statement(struct buf *out, struct slice sql, const char *cluster)

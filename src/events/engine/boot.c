@@ -25,7 +25,7 @@
 #include "base/text.h"
 #include "events/engine/files.h"
 #include "events/engine/run.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 

@@ -19,7 +19,7 @@
 #include "events/engine/engine_protocol.h"
 #include "events/engine/inflate.h"
 #include "events/engine/run.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 #include "os/os.h"
 #include "json/writer.h"
 

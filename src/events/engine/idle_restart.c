@@ -7,7 +7,7 @@
 #include "base/log.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/run.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 #include "os/machine.h"
 #include "os/os.h"
 

@@ -10,7 +10,7 @@
 
 #include "base/text.h"
 #include "events/engine/engine_protocol.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 #include "http/http.h"
 
 void query_fail(struct query_error *e, unsigned code, const char *fmt, ...)

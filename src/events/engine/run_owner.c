@@ -9,7 +9,7 @@
 #include "events/engine/boot.h"
 #include "events/engine/property_columns.h"
 #include "events/engine/run_internal.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 #include "events/schema/sql.h"
 
 #define OWNER_RESULT_BYTES_MAX "268435456"

@@ -40,13 +40,19 @@ bool guard_is_damage(int code, struct slice message)
 {
     /* Failures to open, read, decompress or verify a file. A query's own input can cause some of
      * them, but then the message names no part. */
-    static const int codes[] = {32, 33, 39, 40, 74, 76, 107, 226, 228, 246, 271, 432, 1001};
+    static const int codes[] = {
+        CODE_READ_AFTER_EOF,    CODE_CANNOT_READ_ALL_DATA, CODE_COMPRESSED_SIZE_TOO_LARGE,
+        CODE_CHECKSUM_MISMATCH, CODE_CANNOT_READ_FILE,     CODE_CANNOT_OPEN_FILE,
+        CODE_NO_SUCH_FILE,      CODE_NO_FILE_IN_PART,      CODE_BAD_FILE_SIZE_IN_PART,
+        CODE_CORRUPTED_DATA,    CODE_CANNOT_DECOMPRESS,    CODE_UNKNOWN_CODEC,
+        CODE_STD_EXCEPTION};
     bool in_part = message.len != 0 && (memmem(message.ptr, message.len, "store/", 6) != NULL ||
                                         memmem(message.ptr, message.len, " part ", 6) != NULL);
 
     for (size_t i = 0; i < sizeof codes / sizeof *codes; i++) {
         if (codes[i] == code) {
-            return in_part || (code != 32 && code != 33 && code != 1001);
+            return in_part || (code != CODE_READ_AFTER_EOF && code != CODE_CANNOT_READ_ALL_DATA &&
+                               code != CODE_STD_EXCEPTION);
         }
     }
     return false;

@@ -1,8 +1,8 @@
 /* The rewritten statement passes the gate and runs with the project's rights, like any other. */
 #include "events/query/rewrite.h"
 
-#include "events/query/code.h"
 #include "events/query/gate.h"
+#include "events/schema/code.h"
 #include "events/schema/sql.h"
 #include "events/schema/views.h"
 

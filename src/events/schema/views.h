@@ -7,6 +7,7 @@
 
 #include <stdbool.h>
 
+#include "events/schema/code.h"
 #include "events/schema/derived.h"
 #include "events/schema/persons_schema.h"
 #include "events/schema/property_schema.h"
@@ -106,7 +107,8 @@
  * The exceptions are the time limit, a quota, cancellation and the result limits. */
 static inline bool needs_strict_run(unsigned code)
 {
-    return code != 0 && code != 159 && code != 201 && code != 394 && code != 396;
+    return code != 0 && code != CODE_TIMEOUT && code != CODE_QUOTA_EXCEEDED &&
+           code != CODE_CANCELLED && code != CODE_TOO_MANY_ROWS_OR_BYTES;
 }
 
 #endif

@@ -9,14 +9,9 @@
 #include "events/clickhouse/statement.h"
 #include "os/os.h"
 
-#define CHECK_MS             15000
-#define CODE_STRING_TOO_LONG 131
-#define CODE_READONLY        164
-#define CODE_QUOTA           201
-#define CODE_THROW_IF        395
-#define CODE_CONSTANT        452
-#define FAILED               "the project's ClickHouse reader failed its self-test: "
-#define REINSTALL            "install the output of `tallyman clickhouse readers` again"
+#define CHECK_MS  15000
+#define FAILED    "the project's ClickHouse reader failed its self-test: "
+#define REINSTALL "install the output of `tallyman clickhouse readers` again"
 
 static int post(struct clickhouse *c, const struct reader_request *request, bool opens_session,
                 struct net_answer *response, struct err *e)
@@ -85,7 +80,7 @@ static void run(struct clickhouse *c, struct slice sql, const atomic_bool *cance
 /* The details name hosts and users, so they go to the log alone. */
 static int inconclusive(const struct sink_result *result, struct err *e)
 {
-    if (result->code == CODE_QUOTA) {
+    if (result->code == CODE_QUOTA_EXCEEDED) {
         return err_set(e, ERR_QUERY_LIMIT, "the project has used up its ClickHouse quota");
     }
     log_line(LOG_WARN, "readers", "%s", result->text);
@@ -229,7 +224,7 @@ int reader_check_rights(struct clickhouse *reader, const atomic_bool *cancel, st
             return err_set(e, ERR_ENGINE_UNAVAILABLE, FAILED "it can %s", forbidden[i].action);
         }
         if (result.code != CODE_ACCESS_DENIED && result.code != CODE_READONLY &&
-            result.code != CODE_CONSTANT) {
+            result.code != CODE_SETTING_CONSTRAINT) {
             return inconclusive(&result, e);
         }
     }

@@ -17,13 +17,12 @@
 #include "store/sql.h"
 #include "json/read.h"
 
-#define CODE_NOT_IMPLEMENTED 48
-#define RETEST_NS            (UINT64_C(60) * 1000000000)
-#define STATEMENT_MS         15000
-#define VIEWS_RETRY_MS       30000u
-#define SECRET_POLL_MS       20
-#define SECRET_POLLS         500
-#define LIVE_PROJECTS        " FROM projects WHERE " PROJECT_IS_LIVE("id")
+#define RETEST_NS      (UINT64_C(60) * 1000000000)
+#define STATEMENT_MS   15000
+#define VIEWS_RETRY_MS 30000u
+#define SECRET_POLL_MS 20
+#define SECRET_POLLS   500
+#define LIVE_PROJECTS  " FROM projects WHERE " PROJECT_IS_LIVE("id")
 
 static const struct problem_kind views_outdated = {
     .code = "views_outdated",

@@ -9,7 +9,7 @@
 
 #include "events/engine/engine_protocol.h"
 #include "events/engine/query.h"
-#include "events/query/code.h"
+#include "events/schema/code.h"
 
 static struct arena arena;
 static struct query q;

@@ -1,5 +1,5 @@
 /* code: error numbers to statuses (spec/clickhouse.md C4), forms to media types. */
-#include "events/query/code.h"
+#include "events/schema/code.h"
 
 #include "base/buf.h"
 

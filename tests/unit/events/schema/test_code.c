@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "events/query/code.h"
+#include "events/schema/code.h"
 
 static void test_numbers(void **state)
 {
