@@ -86,7 +86,7 @@ endif
 LIBPQ_CFLAGS := $(shell pkg-config --cflags libpq 2>/dev/null)
 LIBPQ_LIBS := $(shell pkg-config --libs libpq 2>/dev/null || echo -lpq)
 
-LIBS := $(BLAKE3_LIBS) $(LLHTTP_LIBS) $(LIBPQ_LIBS) -lcjose -lcrypto -lcurl -lsqlite3 -llz4 -lmaxminddb -lpsl -lcsv -lzip -lzstd -lbrotlidec -lz -ldl
+LIBS := $(BLAKE3_LIBS) $(LLHTTP_LIBS) $(LIBPQ_LIBS) -lcjose -lcrypto -lcurl -lsqlite3 -llz4 -lmaxminddb -lpsl -lcsv -lzip -lzstd -lbrotlidec -ldeflate -lz -ldl
 
 # One short line a step; VERBOSE=1 shows the commands.
 Q := $(if $(VERBOSE),,@)

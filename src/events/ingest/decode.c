@@ -179,6 +179,13 @@ static int header_hint(struct slice value, enum decode_mode mode, enum coding *o
     return stranger.len > 0 && items > 1 ? refuse_coding(stranger, e) : 0;
 }
 
+bool decode_is_brotli(const struct decode_request *how)
+{
+    enum coding coding;
+    return header_hint(how->content_encoding, how->mode, &coding, NULL) == 0 &&
+           coding == CODING_BROTLI;
+}
+
 static int find_hint(struct decoding *g, struct err *e)
 {
     const struct decode_request *how = g->how;
@@ -242,7 +249,10 @@ static int run_gzip(struct decoding *g, struct err *e)
         }
         take(g, &made);
     }
-    int r = decode_gzip(g->d->json, g->how->decoded_bytes_max, &made, e);
+    int r = decode_gzip_whole(g->d->json, g->how->decoded_bytes_max, &made, e);
+    if (r == DECODE_DECLINED) {
+        r = decode_gzip(g->d->json, g->how->decoded_bytes_max, &made, e);
+    }
     if (r == 0 && decode_is_gzip(buf_slice(&made))) {
         r = err_set(e, ERR_INVALID_ENCODING, "gzip: the body is compressed twice");
     }

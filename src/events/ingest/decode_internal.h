@@ -21,6 +21,14 @@ int decode_latin1(struct slice in, struct buf *out, struct err *e) MUST_CHECK;
 bool decode_is_gzip(struct slice in);        /* begins 1f 8b 08 */
 bool decode_is_latin1_gzip(struct slice in); /* begins 1f c2 8b 08 */
 
+/* decode_whole.c: a faster decode_gzip for the usual body. For any other, valid or not, it returns
+ * DECODE_DECLINED and leaves *out empty. Fails only with ERR_NO_MEMORY. */
+#define DECODE_DECLINED 1
+int decode_gzip_whole(struct slice in, uint64_t bytes_max, struct buf *out,
+                      struct err *e) MUST_CHECK;
+/* The unverified length in a gzip body's last trailer, or 0. */
+size_t decode_claimed_bytes(struct slice in);
+
 /* decode_base64.c: standard and URL-safe alphabet, padding or none, spaces that were '+', and
  * %2B %2F %3D; line ends are passed over. ERR_INVALID_ENCODING, ERR_NO_MEMORY. */
 int decode_base64(struct slice in, struct buf *out, struct err *e) MUST_CHECK;
@@ -40,5 +48,6 @@ int decode_percent(struct slice in, struct buf *out, struct err *e) MUST_CHECK;
 
 /* Names of a Content-Encoding or of a compression parameter, in any case. */
 bool decode_name_is(struct slice name, const char *lower);
+bool decode_is_brotli(const struct decode_request *how);
 
 #endif
