@@ -15,6 +15,9 @@
 #include "base/thread.h"
 #include "os/os.h"
 
+/* Waking a worker costs about as much as a task, so one is woken for this many. */
+#define TASKS_PER_WAKE 8
+
 static void list_add(struct http_job_list *list, struct http_job *job)
 {
     job->next = NULL;
@@ -41,6 +44,58 @@ void http_pool_post(struct http_pool *p, struct http_job *job)
     }
 }
 
+/* Called with the lock, which it releases while the task runs. */
+static void run_task(struct http_pool *p, struct http_task *task)
+{
+    ensure(task->state == HTTP_TASK_OFFERED);
+    TAILQ_REMOVE(&p->tasks, task, link);
+    p->task_count--;
+    task->state = HTTP_TASK_RUNNING;
+    mutex_unlock(&p->lock);
+    size_t bytes = task->run(task->ctx);
+    mutex_lock(&p->lock);
+    task->state = HTTP_TASK_DONE;
+    task->result_bytes = bytes;
+    p->result_bytes += bytes;
+    cond_signal(&p->task_done);
+}
+
+/* Called with the lock. Runs the oldest task if there is one, and otherwise waits. */
+static void run_task_or_wait(struct http_pool *p, pthread_cond_t *cond)
+{
+    if (p->task_count != 0 && p->result_bytes < HTTP_TASK_RESULT_BYTES_MAX) {
+        run_task(p, TAILQ_FIRST(&p->tasks));
+    } else {
+        cond_wait(cond, &p->lock);
+    }
+}
+
+void http_task_offer(struct http_pool *p, struct http_task *task)
+{
+    mutex_lock(&p->lock);
+    task->state = HTTP_TASK_OFFERED;
+    TAILQ_INSERT_TAIL(&p->tasks, task, link);
+    bool wake = ++p->task_count % TASKS_PER_WAKE == 0;
+    mutex_unlock(&p->lock);
+    if (wake) {
+        cond_signal(&p->more);
+    }
+}
+
+void http_task_finish(struct http_pool *p, struct http_task *task)
+{
+    mutex_lock(&p->lock);
+    if (task->state == HTTP_TASK_OFFERED) {
+        run_task(p, task);
+    }
+    while (task->state != HTTP_TASK_DONE) {
+        run_task_or_wait(p, &p->task_done);
+    }
+    ensure(p->result_bytes >= task->result_bytes);
+    p->result_bytes -= task->result_bytes;
+    mutex_unlock(&p->lock);
+}
+
 static void *worker(void *ctx)
 {
     struct http_pool *p = ctx;
@@ -50,7 +105,7 @@ static void *worker(void *ctx)
 
         mutex_lock(&p->lock);
         while (p->queue.first == NULL && !p->ending) {
-            cond_wait(&p->more, &p->lock);
+            run_task_or_wait(p, &p->more);
         }
         job = p->queue.first;
         if (job == NULL) {
@@ -77,6 +132,8 @@ int http_pool_start(struct http_pool *p, unsigned threads, int wake_fd, struct e
     }
     mutex_init(&p->lock);
     cond_init(&p->more);
+    cond_init(&p->task_done);
+    TAILQ_INIT(&p->tasks);
     while (p->thread_count < threads && failed == 0) {
         failed = thread_start(&p->threads[p->thread_count], "http-worker", worker, p);
         p->thread_count += failed == 0 ? 1 : 0;
@@ -137,9 +194,11 @@ void http_pool_stop(struct http_pool *p)
         thread_join(p->threads[i]);
     }
     ensure(p->queue.first == NULL);
+    ensure(p->task_count == 0);
     free(p->threads);
     p->threads = NULL;
     p->thread_count = 0;
     cond_destroy(&p->more);
+    cond_destroy(&p->task_done);
     mutex_destroy(&p->lock);
 }

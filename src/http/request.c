@@ -287,6 +287,11 @@ bool http_reserve(struct http_request *req, uint64_t n)
 
 /* ---- work on the pool ---- */
 
+struct http_pool *http_pool_of(const struct http_request *req)
+{
+    return &req->server->pool;
+}
+
 static void job_work(void *ctx)
 {
     struct http_request *req = ctx;

@@ -8,7 +8,6 @@
  * for what can never be taken; everything that may pass is 503 on PostHog's routes and 429 on
  * Segment's (client-wire.md 1), with a Retry-After. */
 #include <stdatomic.h>
-#include <stdlib.h>
 
 #include "auth/oauth.h"
 #include "base/ensure.h"
@@ -324,6 +323,7 @@ static void answer_success(struct capture_batch *b)
 void capture_answer(struct capture_batch *b, int code, const struct err *e)
 {
     ensure(code <= 0);
+    capture_end_small(b);
     if (b->finished != NULL) {
         b->finished(b, code, e);
     } else if (code == 0) {
@@ -332,10 +332,5 @@ void capture_answer(struct capture_batch *b, int code, const struct err *e)
         refuse(b, code, e);
     }
     /* The batch is in the request's arena, which is there until the end of the turn. */
-    decoded_free(&b->decoded);
-    arena_free(&b->arena);
-    free(b->event);
-    b->event = NULL;
-    b->count = 0;
-    b->cap = 0;
+    capture_release(b);
 }

@@ -26,3 +26,14 @@ void capture_reject(struct capture_batch *b, struct capture_event *ev, const cha
     ev->outcome = b->dialect == CAPTURE_POSTHOG_V1 ? CAPTURE_DROPPED : CAPTURE_REJECTED;
     ev->reason = why;
 }
+
+void capture_release(struct capture_batch *b)
+{
+    decoded_free(&b->decoded);
+    arena_free(&b->arena);
+    free(b->event);
+    b->event = NULL;
+    b->count = 0;
+    b->cap = 0;
+    b->token = (struct slice){0};
+}

@@ -300,7 +300,8 @@ static bool enrich_event(struct enricher *n, struct capture_batch *b, struct que
     if (copy != NULL) {
         q->text = slice_of(copy, n->text.len);
     }
-    return copy != NULL && capture_reserve(b, NULL) == 0;
+    /* Only the event loop may reserve. It does so for a small request when that is complete. */
+    return copy != NULL && (b->small || capture_reserve(b, NULL) == 0);
 }
 
 int capture_enrich(struct capture_batch *b, struct err *e)

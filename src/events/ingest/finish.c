@@ -1,4 +1,4 @@
-/* finish: from parsed events to one job of the store, on the loop thread.
+/* finish: from parsed events to one job of the store.
  *
  * The key says project and source; with those every event gets its identity: the client's UUID, a
  * message id that is one, else a UUIDv8 of (project, source, message id), else a new UUIDv7. A
@@ -37,6 +37,7 @@ static int resolve(struct capture_batch *b, struct err *e)
         return err_set(e, ERR_UNAUTHORIZED, "the request has no project key");
     }
     const struct key *k = capture_key(b->c, text, &project);
+    b->public_key = k != NULL ? k->id : 0;
     if (k == NULL) {
         return capture_unknown_key(e);
     }
@@ -138,7 +139,7 @@ static int put_events(struct capture_batch *b, struct store *s, struct err *e)
     return STORE_AGAIN;
 }
 
-static int run(struct store_job *job, struct store *s, struct err *e)
+int capture_store(struct store_job *job, struct store *s, struct err *e)
 {
     struct capture_batch *b = (struct capture_batch *)job;
     int r = capture_await_backlog(b, s, b->stored ? b->deferred_through : INT64_MAX, e);
@@ -181,7 +182,7 @@ static void committed(struct capture_batch *b)
     }
 }
 
-static void done(struct store_job *job, int code, const struct err *e)
+void capture_stored(struct store_job *job, int code, const struct err *e)
 {
     struct capture_batch *b = (struct capture_batch *)job;
     if (code == 0 && b->lookups > 0) {
@@ -205,6 +206,11 @@ static uint64_t text_bytes(const struct capture_batch *b)
         bytes += b->event[i].ev.text.len + b->event[i].ev.envelope.len;
     }
     return bytes;
+}
+
+bool capture_is_heavy(const struct capture_batch *b)
+{
+    return b->count + b->persons.ids > LARGE_EVENTS || text_bytes(b) > LARGE_BYTES;
 }
 
 static int check_running(const struct capture_batch *b, struct err *e)
@@ -233,30 +239,35 @@ static void submit(void *ctx, struct http_request *req)
         capture_answer(b, 0, NULL);
         return;
     }
-    bool large = b->count + b->persons.ids > LARGE_EVENTS || text_bytes(b) > LARGE_BYTES;
-    b->job =
-        (struct store_job){.run = run, .done = done, .weight = large ? STORE_LARGE : STORE_SMALL};
+    bool large = capture_is_heavy(b);
+    b->job = (struct store_job){
+        .run = capture_store, .done = capture_stored, .weight = large ? STORE_LARGE : STORE_SMALL};
     store_submit(b->c->store, &b->job);
+}
+
+int capture_complete(struct capture_batch *b, struct err *e)
+{
+    control_lock(b->c->control);
+    int r = resolve(b, e);
+    control_unlock(b->c->control);
+    for (size_t i = 0; r == 0 && i < b->count; i++) {
+        check_size(b, &b->event[i]);
+        r = identify(b, &b->event[i], e);
+    }
+    if (r == 0) {
+        r = check_single(b, e);
+    }
+    return r != 0 ? r : capture_enrich(b, e);
 }
 
 void capture_finish(struct capture_batch *b)
 {
     struct err e = {0};
     int r = check_running(b, &e);
-    r = r != 0 ? r : resolve(b, &e);
-    for (size_t i = 0; r == 0 && i < b->count; i++) {
-        check_size(b, &b->event[i]);
-        r = identify(b, &b->event[i], &e);
-    }
-    if (r == 0) {
-        r = check_single(b, &e);
-    }
-    if (r == 0) {
-        r = capture_enrich(b, &e);
-    }
+    r = r != 0 ? r : capture_complete(b, &e);
     if (r != 0) {
         capture_answer(b, r, &e);
-    } else if (text_bytes(b) < WORKER_BYTES || !http_work(b->req, prepare, submit, b)) {
+    } else if (b->small || text_bytes(b) < WORKER_BYTES || !http_work(b->req, prepare, submit, b)) {
         prepare(b);
         submit(b, b->req);
     }

@@ -4,6 +4,7 @@
 
 #include "events/ingest/capture.h"
 #include "events/ingest/decode.h"
+#include "http/pool.h"
 #include "store/queue/pruned_filter.h"
 
 #define BACKLOG_STALLED_MAX 32
@@ -38,6 +39,7 @@ struct capture {
     struct capture_options options;
     const struct clickhouse_options *clickhouse; /* NULL: lookups fail */
     unsigned lookups;                            /* running now */
+    unsigned small_open;                         /* small requests that have no response yet */
     struct gap_filter gaps;
     uint64_t gap_retry_ns; /* after a failed lookup, gaps are not checked until then */
     uint64_t full_said_ns; /* when the log last said that the queue is full; 0: never */
@@ -79,7 +81,8 @@ struct capture_event {
  * body, into `arena`, or into the request's head, which stays as it is until the answer.
  *
  * A parser may look at c->options, dialect, call, received_ms, head_sent_at_ms and sdk; it sets
- * token, single, and makes the events with capture_add. Nothing else of it is for other threads. */
+ * token, single, and makes the events with capture_add. Nothing else of it is for other threads,
+ * except for the task of a small request (small.c). */
 struct capture_batch {
     struct store_job job;
     struct capture *c;
@@ -125,6 +128,10 @@ struct capture_batch {
     int (*parse)(struct capture_batch *b, struct slice json, struct err *e);
     struct decode_request how;
     uint64_t reserved_bytes; /* of the budget of bodies, beyond the body itself */
+    /* The state of small.c. */
+    bool small, offered, outgrown;
+    struct http_task task;
+    int64_t public_key; /* the ID of the key that named the project, or 0 */
     /* For a batch that no capture route received. before_store runs in its job and can fail it;
      * finished replaces the response. */
     int (*before_store)(struct capture_batch *b, struct store *s, struct err *e);
@@ -174,11 +181,24 @@ bool capture_is_key_text(struct slice text);
 int capture_keep_project(struct capture_batch *b, const struct project *project,
                          struct slice source, struct err *e) MUST_CHECK;
 
-/* parse.c: what every dialect does. Decodes and parses the request's body (on a worker when it is
- * over CAPTURE_INLINE_BYTES or compressed), then resolves the key, submits the job, and answers. */
-#define CAPTURE_INLINE_BYTES (64u << 10)
+/* parse.c: what every dialect does. Decodes and parses the request's body, then resolves the key,
+ * submits the job, and answers. */
 void capture_start(struct capture *c, struct http_request *req, const struct capture_kind *kind);
+/* Queues the body for a worker, or refuses the request. */
+void capture_start_large(struct capture_batch *b);
+/* Any thread. b->code is the result of decoding, and becomes that of parsing. */
+void capture_parse(struct capture_batch *b);
+/* On the loop, with the parsed batch as its context: refuses it, or calls capture_finish. */
+http_fn capture_parsed;
 
+/* small.c: requests of up to CAPTURE_INLINE_BYTES when decoded. */
+#define CAPTURE_INLINE_BYTES (64u << 10)
+bool capture_looks_small(const struct decode_request *how);
+void capture_start_small(struct capture_batch *b);
+/* When any batch ends. */
+void capture_end_small(struct capture_batch *b);
+
+size_t capture_allocated_bytes(const struct capture_batch *b);
 /* On the loop: reserves what the batch has allocated, or fails with ERR_OVERLOADED. */
 int capture_reserve(struct capture_batch *b, struct err *e) MUST_CHECK;
 
@@ -187,6 +207,8 @@ int capture_reserve(struct capture_batch *b, struct err *e) MUST_CHECK;
 struct capture_event *capture_add(struct capture_batch *b, uint32_t index, struct err *e);
 /* Marks the event as bad: REJECTED, on v1 DROPPED. why is static or in the arena. */
 void capture_reject(struct capture_batch *b, struct capture_event *ev, const char *why);
+/* Frees the decoded body and the events. It may be called again. */
+void capture_release(struct capture_batch *b);
 
 /* text.c: a JSON value as the text of a column, in the arena. Strings are unescaped; numbers, true,
  * false, objects and arrays stay as they are written; null gives an empty text. Always valid UTF-8:
@@ -220,6 +242,13 @@ struct slice capture_protocol_name(enum capture_dialect dialect);
 
 /* finish.c: on the loop, when parsing is done: key, identity, the job. */
 void capture_finish(struct capture_batch *b);
+/* Its first step: the key, the events' identities and enrichment. Any thread if b->small. */
+int capture_complete(struct capture_batch *b, struct err *e) MUST_CHECK;
+/* Whether the parsed batch needs a transaction of its own. */
+bool capture_is_heavy(const struct capture_batch *b);
+/* The `run` and `done` of a prepared batch's job. */
+int capture_store(struct store_job *job, struct store *s, struct err *e) MUST_CHECK;
+void capture_stored(struct store_job *job, int code, const struct err *e);
 
 /* prepare.c: makes the queue rows of the valid events, once nothing else of them changes. Any
  * thread. Fails only with ERR_NO_MEMORY. */
@@ -235,7 +264,7 @@ int capture_await_backlog(struct capture_batch *b, struct store *s, int64_t thro
 /* visitor.c: called when the request arrives, since a beacon's connection may close soon. */
 void capture_read_visitor(struct capture_batch *b);
 
-/* enrich.c: on the loop, once, when the project is known. Changes the texts of valid events. */
+/* enrich.c: once, when the project is known. Changes the texts of valid events. */
 int capture_enrich(struct capture_batch *b, struct err *e) MUST_CHECK;
 
 /* cookieless.c: inside the job, once, before anything is stored. Changes IDs and texts, and may

@@ -3,22 +3,19 @@
  *   head (query, Content-Encoding) -> decode.c -> json_event_check -> the dialect's parser
  *   -> finish.c
  *
- * A small body, plain or gzipped, is parsed where it arrived. What is large, or encoded otherwise,
- * goes to a worker, which sees the batch and nothing else. Memory: a compressed body reserves four
+ * small.c decides where a small body is parsed. A large one goes to a worker, which sees the batch and nothing else. Memory: a compressed body reserves four
  * times its size beforehand; what decoding and parsing really took is reserved when they are done,
  * so that no more than one request a worker is ever unreserved, and that one is bounded by
  * decoded_bytes_max. Not to be had: 503 or 429, nothing stored.
  *
  * A body that ended early never gets here (the front: cases C52). */
 #include "base/ensure.h"
-#include "events/ingest/decode_internal.h"
 #include "events/ingest/internal.h"
 #include "events/ingest/salvage.h"
 #include "os/os.h"
 #include "json/tolerant.h"
 
 #define COMPRESSED_GROWTH 4
-#define SMALL_GZIP_BYTES  4096
 /* What parsing may allocate beside the table of events: columns are shorter than the text they come
  * from, but mending can make them three times as long. */
 #define ARENA_SLACK  (64u << 10)
@@ -55,8 +52,7 @@ static void name_wide_encoding(struct capture_batch *b)
     }
 }
 
-/* b->code is the result of decoding. */
-static void parse(struct capture_batch *b)
+void capture_parse(struct capture_batch *b)
 {
     struct slice json = {0};
     if (b->code == 0) {
@@ -82,12 +78,17 @@ static void decode_and_parse(void *ctx)
 {
     struct capture_batch *b = ctx;
     b->code = decode_body(&b->how, &b->decoded, &b->e);
-    parse(b);
+    capture_parse(b);
+}
+
+size_t capture_allocated_bytes(const struct capture_batch *b)
+{
+    return b->arena.used_bytes + b->decoded.owned.cap + b->cap * sizeof *b->event;
 }
 
 int capture_reserve(struct capture_batch *b, struct err *e)
 {
-    uint64_t used = b->arena.used_bytes + b->decoded.owned.cap + b->cap * sizeof *b->event;
+    uint64_t used = capture_allocated_bytes(b);
     if (used > b->reserved_bytes) {
         if (!http_reserve(b->req, used - b->reserved_bytes)) {
             return err_set(e, ERR_OVERLOADED, "the server is busy; nothing was stored");
@@ -97,7 +98,7 @@ int capture_reserve(struct capture_batch *b, struct err *e)
     return 0;
 }
 
-static void parsed(void *ctx, struct http_request *req)
+void capture_parsed(void *ctx, struct http_request *req)
 {
     struct capture_batch *b = ctx;
     ensure(b->req == req);
@@ -111,41 +112,7 @@ static void parsed(void *ctx, struct http_request *req)
     }
 }
 
-/* JSON as it is, and little of it. */
-static bool is_small_and_plain(const struct capture_batch *b)
-{
-    struct slice body = b->how.body;
-    if (body.len > CAPTURE_INLINE_BYTES || b->how.query_data.len > 0 ||
-        b->how.query_compression.len > 0 || b->how.content_encoding.len > 0) {
-        return false;
-    }
-    while (body.len > 0 &&
-           (*body.ptr == ' ' || *body.ptr == '\n' || *body.ptr == '\r' || *body.ptr == '\t')) {
-        body = slice_from(body, 1);
-    }
-    return body.len == 0 || *body.ptr == '{' || *body.ptr == '[';
-}
-
-/* Browsers compress nearly every request, and the trip to a worker would make each wait for one
- * more commit. False for any other body, and for an error, which a worker then reports. */
-static bool decode_small_gzip(struct capture_batch *b)
-{
-    struct decode_request how = b->how;
-    struct err ignored;
-    if (how.body.len > SMALL_GZIP_BYTES || !decode_is_gzip(how.body)) {
-        return false;
-    }
-    if (how.decoded_bytes_max > CAPTURE_INLINE_BYTES) {
-        how.decoded_bytes_max = CAPTURE_INLINE_BYTES;
-    }
-    if (decode_body(&how, &b->decoded, &ignored) != 0) {
-        decoded_free(&b->decoded);
-        return false;
-    }
-    return true;
-}
-
-static void start_worker(struct capture_batch *b)
+void capture_start_large(struct capture_batch *b)
 {
     uint64_t more = (uint64_t)b->how.body.len * COMPRESSED_GROWTH;
     if (more > b->how.decoded_bytes_max) {
@@ -153,7 +120,7 @@ static void start_worker(struct capture_batch *b)
     }
     bool room = http_reserve(b->req, more);
     b->reserved_bytes = room ? more : 0;
-    if (!room || !http_work(b->req, decode_and_parse, parsed, b)) {
+    if (!room || !http_work(b->req, decode_and_parse, capture_parsed, b)) {
         (void)err_set(&b->e, ERR_OVERLOADED, "the server is busy; nothing was stored");
         capture_answer(b, ERR_OVERLOADED, &b->e);
     }
@@ -183,13 +150,9 @@ void capture_start(struct capture *c, struct http_request *req, const struct cap
     b->code = capture_read_head(b, &b->e);
     if (b->code != 0) {
         capture_answer(b, b->code, &b->e);
-    } else if (is_small_and_plain(b)) {
-        decode_and_parse(b);
-        parsed(b, req);
-    } else if (decode_small_gzip(b)) {
-        parse(b);
-        parsed(b, req);
+    } else if (capture_looks_small(&b->how)) {
+        capture_start_small(b);
     } else {
-        start_worker(b);
+        capture_start_large(b);
     }
 }

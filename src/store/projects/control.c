@@ -375,7 +375,9 @@ int control_committed(struct store *s, struct err *e)
         free_snapshot(&c->gone[--c->gone_count]);
     }
     c->gone[c->gone_count++] = c->now;
+    control_lock(c);
     c->now = fresh;
+    control_unlock(c);
     return 0;
 }
 
@@ -385,6 +387,7 @@ int control_open(struct store *s, struct err *e)
     if (s->control == NULL) {
         return err_set(e, ERR_NO_MEMORY, "read the projects: out of memory");
     }
+    mutex_init(&s->control->lock);
     return read_snapshot(s->db, &s->control->now, e);
 }
 
@@ -400,6 +403,7 @@ void control_close(struct control *c)
     if (c != NULL) {
         control_turn(c);
         free_snapshot(&c->now);
+        mutex_destroy(&c->lock);
         free(c);
     }
 }
@@ -414,6 +418,16 @@ void control_tick(struct store *s)
 }
 
 /* ---- looking up ---- */
+
+void control_lock(struct control *c)
+{
+    mutex_lock(&c->lock);
+}
+
+void control_unlock(struct control *c)
+{
+    mutex_unlock(&c->lock);
+}
 
 const struct project *control_project(const struct control *c, struct slice name)
 {

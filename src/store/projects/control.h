@@ -113,6 +113,10 @@ struct control;
 /* Part of the open store; valid as long as it. */
 struct control *store_control(struct store *s);
 
+/* Another thread may use the lookups below, and their results, while it holds this lock. */
+void control_lock(struct control *c);
+void control_unlock(struct control *c);
+
 /* ---- loop thread, memory only ---- */
 /* NULL: no such project (or key). Pointers are valid until the next turn. */
 const struct project *control_project(const struct control *c, struct slice name);

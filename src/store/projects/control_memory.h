@@ -4,6 +4,7 @@
 #define STORE_CONTROL_MEMORY_H
 
 #include "base/hash.h"
+#include "base/thread.h"
 #include "store/internal.h"
 #include "store/projects/control.h"
 
@@ -30,6 +31,7 @@ struct control_snapshot {
 #define CONTROL_GONE_MAX TURN_JOBS_MAX
 
 struct control {
+    pthread_mutex_t lock; /* held by the loop to replace `now`, and by other threads to read it */
     struct control_snapshot now;
     struct control_snapshot gone[CONTROL_GONE_MAX]; /* pointers into them are good until the next
                                                      * turn */
