@@ -16,6 +16,8 @@ export async function* replayPages<P>(
 ): AsyncGenerator<Page<P>> {
   let end: Cursor = null; // of the first complete response's snapshot, so that a replay ends while others append
   let left = last ?? Infinity;
+  // The server reports the snapshot's end even then, but the events beyond the bound are unread.
+  const stopsEarly = (query.before ?? query.until ?? null) !== null;
   while (!operation.closed) {
     try {
       let trailer: Trailer | undefined;
@@ -37,7 +39,7 @@ export async function* replayPages<P>(
       if (trailer.type === 'error') throw new ReadFailed(trailer.message);
       end ??= trailer.snapshot_through_event_id;
       if (left === 0 || (trailer.next_after ?? '') >= (end ?? '')) {
-        const keepsCursor = left === 0 || (after ?? '') > (end ?? '');
+        const keepsCursor = stopsEarly || left === 0 || (after ?? '') > (end ?? '');
         yield { events: [], cursor: keepsCursor ? after : end, caughtUp: true };
         return;
       }

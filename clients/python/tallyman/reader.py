@@ -17,6 +17,8 @@ def replay_pages(operation: Operation, query: Query, bounds: Query) -> Pages:
     """Keeps its progress in `query` and `bounds`, so that a new generator can continue after a failure."""
     end = bounds.get("end")  # of the first complete response's snapshot, so that a replay ends while others append
     left = bounds.get("left", query["last"])
+    # The server reports the snapshot's end even then, but the events beyond the bound are unread.
+    stops_early = query.get("before") is not None or query.get("until") is not None
     while not operation.cancelled.is_set():
         with operation.attempt():
             trailer = None
@@ -33,7 +35,7 @@ def replay_pages(operation: Operation, query: Query, bounds: Query) -> Pages:
                 raise ReadFailed(trailer["message"])
             bounds["end"] = end = end or trailer["snapshot_through_event_id"]
             if left == 0 or end is None or trailer["next_after"] >= end:
-                keeps_cursor = left == 0 or (query["after"] or "") > (end or "")
+                keeps_cursor = stops_early or left == 0 or (query["after"] or "") > (end or "")
                 yield Page([], query["after"] if keeps_cursor else end, True)
                 return
             query.update(after=trailer["next_after"], last=None)

@@ -209,6 +209,17 @@ def test_bounds_and_searches_survive_a_lost_connection(package, server, relay):
         assert package.run("replay", relay.url, **options) == expected
 
 
+def test_a_cursor_does_not_pass_a_bound(package, server):
+    server.append(batch("a", *map(event, range(1500))))
+    stored = ids(server)
+    for options, expected in [({"before": stored[1200]}, stored[1199]),
+                              ({"before": stored[1200], "after": stored[1199]}, stored[1199]),
+                              ({"before": stored[5], "last": 10}, stored[4]),
+                              ({"until": "1971-01-01", "after": stored[3]}, stored[3]),
+                              ({"until": None, "kind": "absent"}, stored[-1])]:
+        assert package.run("cursor", server.url, **options) == [expected], options
+
+
 def test_a_cursor_never_moves_back(package, relay):
     """A server of 0.6.0 responds like this after damage."""
     early, late = (f"018f000{n}-0000-7000-8000-000000000000" for n in (1, 2))
