@@ -173,7 +173,10 @@ static int finish(struct pg *pg, int queued, int silence_ms, struct err *e)
         if (PQisBusy(pg->connection)) {
             struct pollfd fd = {PQsocket(pg->connection), unsent ? POLLIN | POLLOUT : POLLIN, 0};
             if (os_poll(&fd, 1, silence_ms) <= 0) {
-                return fail(pg, "no response in time; a synchronous replica may be down", e);
+                return fail(pg,
+                            "no response in time; a synchronous replica may be down, or the "
+                            "network may be dropping packets",
+                            e);
             }
             queued = PQconsumeInput(pg->connection);
             continue;

@@ -343,6 +343,22 @@ def test_a_suspended_node_commits_nothing_after_a_takeover(instance, proxy):
     instance.check()
 
 
+def test_a_node_that_is_cut_off_from_postgresql_serves_no_stale_read(instance, proxy):
+    a = instance.first(via=proxy.via, takeover=SOON)
+    with instance.load():
+        instance.wait_for_appends()
+        proxy.partitioned = True
+        b = instance.node("b", takeover=SOON)  # not earlier, or a slow machine could cause the takeover
+        wait_for(b.ready, "the takeover")
+        instance.wait_for_appends()
+        stale = a.get("/v1/events?last=1")
+        assert (stale.status, stale.json["error"]) == (503, "cluster_unavailable")
+        proxy.partitioned = False
+        a.fails_with("has taken over")
+    a.start()
+    instance.check()
+
+
 def test_a_standby_waits_as_long_as_the_active_node_expects(instance):
     a = instance.first(takeover="5min")  # a heartbeat each second
     b = instance.node("b", takeover="200ms")

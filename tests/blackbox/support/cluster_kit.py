@@ -174,6 +174,7 @@ class Proxy(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), None)
         self.postgres, self.via, self.plan = postgres, [self.server_address[1]], []
         self.marker = None  # if set, only entries and chunks that contain these bytes count
+        self.partitioned = False  # if set, all bytes are discarded, and connections stay open
 
     def at(self, step, action=lambda upstream, message: None, forward=False):
         """Runs the action once, in place of that message. Then forwards the message, or cuts the connection."""
@@ -192,11 +193,13 @@ class Proxy(socketserver.ThreadingTCPServer):
     def finish_request(self, client, _):
         address = ("127.0.0.1", self.postgres.ports[self.postgres.primary])
         with contextlib.suppress(OSError), socket.create_connection(address) as upstream:
-            steps, previous = iter(()), None
+            steps, previous, has_gap = iter(()), None, False
             while True:
                 source = select.select([client, upstream], [], [])[0][0]
                 if not (message := source.recv(1 << 20)):
                     return
+                if has_gap := has_gap or self.partitioned:  # TCP delivers nothing after lost bytes
+                    continue
                 if source is client and self.ZSTD_MAGIC in message:
                     message, counts = self.read_entry(client, message)
                     steps = iter(self.STEPS if counts else ())
