@@ -141,8 +141,7 @@ int pipeline_check_current(struct pipeline_run *run, struct err *e)
         SQL_ARGS(SQL_INT(p->id), SQL_INT(p->version)), found, e);
 
     if (found[UNCHANGED] != 0 && p->grant_key != 0 && found[KEY_VALID] == 0) {
-        pipeline_pause(run, PAUSED_GRANT_REVOKED,
-                       "the creator's key or grant was revoked; resume the pipeline with another");
+        pipeline_pause(run, PAUSED_GRANT_REVOKED, GRANT_REVOKED_ADVICE);
     }
     paused_read(run->all->data, &sinks);
     if (sinks.on) {

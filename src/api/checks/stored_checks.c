@@ -97,8 +97,10 @@ static const struct check checks[] = {
      SCOPES_PIPELINE_STATUS,
      PIPELINES("paused = '' AND error <> ''", "printf(' (failed attempts: %d)', attempts)")},
     {{"pipeline_halted", "A webhook or export has paused itself",
-      "`tallyman pipeline show PROJECT ID` has the cause. Fix it, then run `tallyman pipeline "
-      "resume PROJECT ID`. After a restore, add `--reviewed`, and for an export `--adopt`.",
+      "`tallyman pipeline show PROJECT ID` has the cause. If it is `grant_revoked`, run `tallyman "
+      "pipeline delete PROJECT ID` unless you still trust the destination. Otherwise fix it, then "
+      "run `tallyman pipeline resume PROJECT ID`. After a restore, add `--reviewed`, and for an "
+      "export `--adopt`.",
       false},
      QUEUE,
      SCOPES_PIPELINE_STATUS,
@@ -123,8 +125,8 @@ static const struct check checks[] = {
      " AND t.kind = 's3' AND days > 0 AND " EXPORT_FIRST_DAY " < unixepoch() / 86400 - days"
      " GROUP BY p.name"},
     {{"event_retention_held", "A webhook's backlog keeps events that have expired",
-      "Resume or repair the webhook, which then sends them. Or run `tallyman pipeline delete "
-      "PROJECT ID`, and they are deleted without being sent.",
+      "If you still trust its destination, resume or repair the webhook, which then sends them. Or "
+      "run `tallyman pipeline delete PROJECT ID`, and they are deleted without being sent.",
       false},
      QUEUE,
      SCOPES_PIPELINE_STATUS,

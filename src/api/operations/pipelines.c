@@ -123,7 +123,9 @@ static void put_state(struct call *call, const struct pipeline *p,
             : progress->catching_up ? "catching_up"
                                     : "active");
     jw_cstr(b, "reason", reason);
-    jw_cstr(b, "error", unless_empty(p->error));
+    /* An earlier release may have stored the advice to resume. */
+    bool revoked = strcmp(p->paused, PAUSED_GRANT_REVOKED) == 0;
+    jw_cstr(b, "error", revoked ? GRANT_REVOKED_ADVICE : unless_empty(p->error));
     jw_cstr(b, "cursor", unless_empty(p->cursor));
     if (progress->oldest_ms < 0) {
         jw_cstr(b, "lag_seconds", NULL);
@@ -306,6 +308,12 @@ static int resume_pipeline(struct call *call, struct err *e)
         return r;
     }
     if (strcmp(c->row.paused, PAUSED_RESTORED) == 0 && call_input(call, "reviewed")->number == 0) {
+        if (strcmp(c->row.error, PAUSED_EARLIER PAUSED_GRANT_REVOKED) == 0) {
+            return err_set(e, ERR_CONFLICT,
+                           "this pipeline was restored from a backup, and " GRANT_REVOKED_ADVICE
+                           ". If you do, stop the original server, and resume with "
+                           "\"reviewed\":true (--reviewed)");
+        }
         return err_set(e, ERR_CONFLICT,
                        "this pipeline was restored from a backup; stop the original server, check "
                        "the destination, and resume with \"reviewed\":true (--reviewed)");

@@ -16,6 +16,11 @@
 #define PAUSED_GRANT_REVOKED   "grant_revoked"
 #define PAUSED_KEY_UNAVAILABLE "key_unavailable"
 
+/* Resuming would send the data to whoever held the key. */
+#define GRANT_REVOKED_ADVICE                                                                  \
+    "the creator's key or grant was revoked; delete the pipeline unless you still trust its " \
+    "destination"
+
 /* Begins the error of a restored pipeline that was not running. The earlier reason follows. */
 #define PAUSED_EARLIER "paused before the restore: "
 /* An SQL expression on a row of pipelines: that reason, or NULL. */

@@ -153,6 +153,9 @@ def test_the_guard_a_lost_key_and_a_revoked_grant_stop_delivery(start, receiver,
     hook.wait(state="active")
     client.request("DELETE", f"keys/{key.json['id']}")
     hook.wait(reason="grant_revoked")
+    assert "delete the pipeline unless you still trust" in hook.show()["error"]
+    remedies = {p["code"]: p["remedy"] for p in client.request("GET", "/api/v1/status").json["problems"]}
+    assert "`grant_revoked`, run `tallyman pipeline delete" in remedies["pipeline_halted"]
 
 
 @pytest.mark.integration
