@@ -6,10 +6,8 @@
  * moment of that answer. */
 #include "api/api.h"
 
+#include "api/operations/sources_input.h"
 #include "base/ensure.h"
-#include "history/ingest/parse.h"
-#include "history/journal/lifecycle.h"
-#include "history/journal/sources.h"
 #include "os/os.h"
 
 struct new_key {
@@ -84,7 +82,6 @@ static int prepare_sources(struct call *call, struct err *e)
 {
     const struct input *sources = call_input(call, "sources");
     struct new_key *key = call->state;
-    struct buf *list = &call->scratch;
 
     if (!sources->given) {
         return 0;
@@ -95,27 +92,7 @@ static int prepare_sources(struct call *call, struct err *e)
             e, ERR_INVALID_KEY,
             "sources needs the scope history:read or history:write, without instance:admin");
     }
-    if (sources->number == 0) {
-        return err_set(e, ERR_INVALID_KEY, "sources is empty; omit it to allow all sources");
-    }
-    struct json_iter it = json_iter_array(sources->text);
-    for (struct slice name; json_next_element(&it, &name);) {
-        if (call_unescape(call, name, &name, e) != 0) {
-            return e->code;
-        }
-        if (!parse_valid_name(name) || slice_eq(name, SLICE(LIFECYCLE_SYSTEM))) {
-            return err_set(
-                e, ERR_INVALID_KEY,
-                "sources takes exact source names of a-z, 0-9, _, . and -, except system");
-        }
-        if (list->len == 0 || !sources_include(buf_slice(list), name)) {
-            buf_printf(list, "%s%.*s", list->len > 0 ? " " : "", (int)name.len, name.ptr);
-        }
-    }
-    key->sources =
-        (struct slice){list->failed ? NULL : arena_copy(call->arena, buf_slice(list)), list->len};
-    buf_clear(list);
-    return key->sources.ptr != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the key");
+    return sources_input_read(call, ERR_INVALID_KEY, &key->sources, e);
 }
 
 static int prepare_service_key(struct call *call, struct err *e)
@@ -221,9 +198,7 @@ static const char *const kinds[] = {"capture", "segment", "service", NULL}; /* a
         FIELD(TIME, "revoked_at", "When it was revoked", .nullable = true, .column = "REVOKED"), \
         FIELD(TEXT, "token", "A service key's token is shown only once", .optional = true),      \
         FIELD(TEXTS, "sources", "The history sources that it is limited to", .optional = true)
-#define SOURCES_FIELD                                                                    \
-    FIELD(TEXTS, "sources", "Limit the history scopes to these sources; all by default", \
-          .optional = true, .words = true, .max = SOURCES_MAX)
+#define SOURCES_FIELD SOURCES_INPUT("Limit the history scopes to these sources; all by default")
 
 const struct field manage_key_fields[] = {KEY_FIELDS, {0}};
 static const struct field list_input[] = {OPTIONAL_PAGE_FIELDS(ID, "keys"), {0}};

@@ -1,6 +1,7 @@
 /* The operations that all kinds of pipeline have. */
 #include "api/operations/pipelines.h"
 
+#include "api/operations/sources_input.h"
 #include "base/hash.h"
 #include "os/os.h"
 #include "pipeline/lag.h"
@@ -386,6 +387,7 @@ static const struct field pipeline[] = {
     FIELD(OBJECT, "replay", "Webhook: after and through of a running replay", .optional = true),
     FIELD(TEXT, "secret", "Webhook: the signing secret, shown only at creation", .optional = true),
     FIELD(TEXTS, "sources", "Webhook: the history sources that it is limited to", .optional = true),
+    FIELD(TEXT, "warning", "Webhook: present if a new name can match no stream", .optional = true),
     {0}};
 
 #define CHANGEABLE_FIELDS                                                                   \
@@ -412,6 +414,7 @@ static const struct field create_input[] = {
     FIELD(TEXT, "source", "Webhook: what to send", .choices = sources, .fallback = "events"),
     EXPORT_FIELDS,
     CHANGEABLE_FIELDS,
+    SOURCES_INPUT("Webhook: only these history sources; all of the caller's by default"),
     {0}};
 
 const struct operation pipelines_operations[] = {

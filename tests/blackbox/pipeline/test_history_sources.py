@@ -1,4 +1,4 @@
-"""A history webhook sends only its creator's sources, and can name SOURCE/STREAM."""
+"""A history webhook sends only the sources that it was created with, and can name SOURCE/STREAM."""
 import pytest
 import test_webhooks
 from conftest import batch, event
@@ -63,3 +63,38 @@ def test_a_limited_key_cannot_change_a_wider_webhook(start, receiver):
     hook = Hook(client, receiver.url, narrow, source="history")
     for key in narrow, wide:
         assert client.call("update-pipeline", hook.path, 200, {"names": ["shop/users"]}, key)["sources"] == ["shop"]
+
+
+def test_an_administrator_chooses_the_sources(start, receiver, workdir):
+    server = start()
+    client = Client(server)
+    (workdir / "url").write_text(receiver.url)
+    create = "pipeline", "create", client.name, "--url-file", str(workdir / "url")
+    assert "--source history" in server.cli(*create, "--sources", "shop", check=1).stderr
+    assert server.cli(*create, "--source", "history", "--sources", "shop, crm,shop", check=0).stderr == ""
+    assert [p["sources"] for p in client.call("list-pipelines", "pipelines", 200)["pipelines"]] == [["shop", "crm"]]
+    assert '"shop/*", so it' in server.cli(*create, "--source", "history", "--names", "shop/*", check=0).stderr
+    fill(server)
+    assert received(receiver, 2) == ["shop/orders", "shop/users"]
+
+
+def test_the_chosen_sources_must_be_valid_and_the_callers_own(start, receiver):
+    client = Client(start())
+    key, body = limited_key(client, "shop", "crm"), {"url": receiver.url, "source": "history"}
+    for sources, status in [(["shop", "payroll"], 403), (["payroll", "shop"], 403), (["sho"], 403), ([], 400),
+                            ([""], 400), (["shop payroll"], 400), (["shop/*"], 400), (["system"], 400)]:
+        assert client.request("POST", "pipelines", {**body, "sources": sources}, key).status == status, sources
+    assert client.call("list-pipelines", "pipelines", 200)["pipelines"] == []
+    hook = Hook(client, receiver.url, key, source="history", sources=["crm"])
+    assert client.request("PATCH", hook.path, {"sources": ["payroll"]}).status == 400
+    assert client.call("update-pipeline", hook.path, 200, {"batch_max": 2}, key)["sources"] == ["crm"]
+
+
+def test_a_name_that_no_stream_can_have_is_accepted_with_a_warning(start, receiver):
+    client = Client(start())
+    hook = Hook(client, receiver.url, source="history")
+    for name in "shop/", "shop/*", "/orders", "Orders", "a/b/c", 'say "hi"', "é" * 100:
+        updated = hook.update(names=["orders", name, "*"])
+        assert updated["names"] == ["orders", name, "*"] and f'the name "{name[:50]}' in updated["warning"]
+    assert "warning" not in hook.update(names=["orders", "shop/order-1", "system/tallyman.erasures"])
+    assert "warning" not in Hook(client, receiver.url).update(names=["Order Completed"])
