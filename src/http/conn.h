@@ -60,7 +60,7 @@ struct http_request {
     struct buf extra; /* header lines for the answer to come */
     struct arena arena;
     enum http_method method;
-    enum http_auth auth; /* of the path, also when the request was refused */
+    enum http_auth auth; /* what config.authorize is asked for, also of a refused request */
     uint64_t reserved;   /* of the body budget */
     void *user;
     size_t queued_bytes; /* its share of conn->queued_bytes */

@@ -145,6 +145,9 @@ struct http_config {
     /* Optional. True if the request's credential opens a route that the rules of its class would
      * refuse. Called after the headers and again after the body. */
     bool (*authorize)(void *ctx, const struct http_request *req, enum http_auth auth);
+    /* Optional. True if the request's credential must be valid even where the rules of the class
+     * ask for none. `authorize` is then called with HTTP_AUTH_OPEN. */
+    bool (*must_verify)(void *ctx, const struct http_request *req);
     /* Optional. Adds the headers of a refusal, and may replace *e, which is ERR_UNAUTHORIZED. */
     void (*explain)(void *ctx, struct http_request *req, enum http_auth auth, struct err *e);
     void *authorize_ctx;
@@ -231,7 +234,7 @@ void http_set_user(struct http_request *req, void *user);
 void *http_user(const struct http_request *req);
 /* True if the credential that http_config.authorize admitted no longer opens the route. */
 bool http_is_revoked(const struct http_request *req);
-/* True if the request was admitted only because of such a credential. */
+/* True if the request is admitted only while such a credential is valid. */
 bool http_needs_credential(const struct http_request *req);
 bool http_answered(const struct http_request *req);
 /* Takes n more bytes of the body budget for this request, given back when it is answered. false:

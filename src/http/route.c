@@ -165,9 +165,17 @@ static bool is_authorized(const struct http_request *req, enum http_auth auth)
            (config->authorize != NULL && config->authorize(config->authorize_ctx, req, auth));
 }
 
+static bool must_verify(const struct http_request *req)
+{
+    const struct http_config *config = &req->server->config;
+
+    return !req->unix_socket && config->must_verify != NULL &&
+           config->must_verify(config->authorize_ctx, req);
+}
+
 bool http_is_revoked(const struct http_request *req)
 {
-    return req->revocable && !is_authorized(req, req->route->auth);
+    return req->revocable && !is_authorized(req, req->auth);
 }
 
 bool http_needs_credential(const struct http_request *req)
@@ -256,7 +264,11 @@ int http_route_find(struct http_request *req, unsigned *allow)
     enum http_auth auth = f.of_path != NULL ? f.of_path->auth : HTTP_AUTH_TOKEN;
     req->auth = auth;
     req->revocable = auth == HTTP_AUTH_LOCAL || !may_ask(req, auth);
-    if (req->revocable && !is_authorized(req, auth)) {
+    if (!req->revocable && auth != HTTP_AUTH_OPEN && must_verify(req)) {
+        req->auth = HTTP_AUTH_OPEN;
+        req->revocable = true;
+    }
+    if (http_is_revoked(req)) {
         return ERR_UNAUTHORIZED;
     }
     if (f.of_path == NULL) {
