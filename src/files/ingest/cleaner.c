@@ -8,10 +8,14 @@
  * next round tries again. An upload's time begins anew when the server starts, and when the clock
  * jumps ahead.
  *
+ * A round examines only the uploads that may be unfinished (upload_watch.h). All of uploads/ is
+ * scanned at first, after a failure, and now and then for what other programs have changed.
+ *
  * Power failure: removal is begun again by the next round; a removed upload has no receipt, so
  * nothing that was promised goes with it. */
 #include <errno.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <time.h>
 
@@ -20,10 +24,12 @@
 #include "base/metrics.h"
 #include "base/thread.h"
 #include "files/ingest/internal.h"
+#include "files/upload/upload_watch.h"
 #include "os/os.h"
 
 #define ROUND_MS_MAX  60000
 #define ROUND_MS_MIN  1000
+#define SHORT_ROUNDS  1440 /* between two full scans: at most a day */
 #define CLOCK_JUMP_MS 60000
 #define PATH_MAX_     4300
 
@@ -241,6 +247,7 @@ static int on_seen(void *ctx, const struct upload_seen *seen)
     if (seen->kind == UPLOAD_ACCEPTED) {
         return 0;
     }
+    upload_watch_add(round->a->uploads, seen->id);
     /* What cannot be read would be read again in every round, for ever: its time ends, too. */
     if (seen->kind == UPLOAD_COMPLETE && finish_one(round->a, seen->id)) {
         return 0;
@@ -284,6 +291,9 @@ static int on_name(void *ctx, const char *name)
     if (!upload_id_ok(slice_cstr(id)) || stat_file(a, id, ".info", &st) != -ENOENT) {
         return 0;
     }
+    if (cleaner_activity_ms(a, id) != 0) { /* it still has files */
+        upload_watch_add(a->uploads, id);
+    }
     if (upload_gone(a->uploads, slice_cstr(id), reason)) {
         free_gone(a, id);
     }
@@ -291,6 +301,25 @@ static int on_name(void *ctx, const char *name)
         (void)remove_stale(a, id);
     }
     return 0;
+}
+
+/* `watched` is NULL in a full scan. */
+static int remove_leftovers(struct round *round, const struct upload_watch *watched)
+{
+    char path[PATH_MAX_];
+    int r = 0;
+    if (watched != NULL) {
+        for (size_t i = 0; i < watched->count && r == 0; i++) {
+            r = on_name(round, watched->ids[i]);
+        }
+        return r;
+    }
+    (void)snprintf(path, sizeof path, "%s/uploads", round->a->options.data);
+    r = os_list(path, on_name, round);
+    if (r != 0 && r != ERR_NOT_READY) {
+        log_line(LOG_ERROR, "artifact", "%s could not be listed (errno %d)", path, -r);
+    }
+    return r;
 }
 
 static void show_partials(struct cleaner *c)
@@ -312,10 +341,13 @@ void cleaner_round(struct artifact *a)
 {
     struct round round = {.a = a};
     struct err e = {0};
-    char path[PATH_MAX_];
+    struct upload_watch watched = upload_watch_take(a->uploads);
+    bool full = !watched.complete || a->cleaner.short_rounds_left == 0;
+    a->cleaner.short_rounds_left = full ? SHORT_ROUNDS : a->cleaner.short_rounds_left - 1;
     a->cleaner.counting.count = 0;
     a->cleaner.counting.left_out = 0;
-    int r = uploads_scan(a->uploads, on_seen, &round, &e);
+    int r = full ? uploads_scan(a->uploads, on_seen, &round, &e)
+                 : uploads_scan_watched(a->uploads, &watched, on_seen, &round, &e);
     buf_free(&round.settings);
     if (r != 0 && r != ERR_NOT_READY) {
         log_line(LOG_ERROR, "artifact", "cannot scan the uploads: %s", e.text);
@@ -329,11 +361,11 @@ void cleaner_round(struct artifact *a)
         metric_set(METRIC_ARTIFACT_PARTIAL, round.partial_uploads);
         metric_set(METRIC_ARTIFACT_PARTIAL_BYTES, round.partial_bytes);
     }
-    (void)snprintf(path, sizeof path, "%s/uploads", a->options.data);
-    r = r == ERR_NOT_READY ? r : os_list(path, on_name, &round);
-    if (r != 0 && r != ERR_NOT_READY) {
-        log_line(LOG_ERROR, "artifact", "%s could not be listed (errno %d)", path, -r);
+    int swept = r == ERR_NOT_READY ? r : remove_leftovers(&round, full ? NULL : &watched);
+    if (r != 0 || swept != 0) { /* what was skipped is no longer watched */
+        a->cleaner.short_rounds_left = 0;
     }
+    free(watched.ids);
 }
 
 /* ---- the thread ---- */
@@ -405,6 +437,7 @@ int cleaner_start(struct artifact *a, struct err *e)
     clean_start(a);
     ensure(!c->running);
     c->stop = false;
+    c->short_rounds_left = 0;
     int r = thread_start(&c->thread, "upload-clean", run, a);
     if (r != 0) {
         return err_set(e, ERR_NO_MEMORY, "cannot start the upload cleanup thread (errno %d)", -r);

@@ -36,6 +36,7 @@ struct cleaner {
      * clock is ahead of the monotonic one. */
     int64_t anew_ms, ahead_ms;
     bool clock_seen;
+    unsigned short_rounds_left; /* until all of uploads/ is scanned again */
     /* Of the last round. */
     _Atomic uint64_t partial_uploads, partial_bytes;
     _Atomic int64_t scanned_ms;

@@ -261,6 +261,7 @@ void uploads_close(struct uploads *us)
     while (us->marks != NULL) {
         mark_unlink(&us->marks);
     }
+    free(us->watched.ids);
     mutex_destroy(&us->lock);
     free(us);
 }

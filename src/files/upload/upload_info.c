@@ -181,6 +181,7 @@ int upload_create(struct uploads *us, struct upload_info *info, bool sync_now, s
     if (r != 0) {
         unmake_names(us, info->id);
     }
+    upload_watch_add(us, info->id);
     return r;
 }
 

@@ -10,6 +10,7 @@
 #include "files/upload/upload.h"
 #include "files/upload/upload_sync.h"
 #include "files/upload/upload_trail.h"
+#include "files/upload/upload_watch.h"
 
 #define UPLOADS_PATH_MAX        1024
 #define UPLOADS_DATA_MAX        900 /* of the data directory's path: the rest is ours */
@@ -41,6 +42,7 @@ struct uploads {
     uint64_t at_once_bytes;
     pthread_mutex_t lock; /* of what follows; held for no system call */
     struct upload_mark *marks;
+    struct upload_watch watched;
     atomic_bool stopping;
 };
 

@@ -211,6 +211,7 @@ int receipt_commit(struct upload *u, struct err *e)
     }
     (void)os_unlink(temp);
     int undone = os_unlink(path);
+    upload_watch_add(us, u->info.id); /* the cleaner may have seen the receipt */
     if (renamed < 0 && undone == -ENOENT) {
         upload_mark_remove(us, u->info.id, UPLOAD_MARK_RECEIPT);
     } else {

@@ -117,16 +117,11 @@ static int kind_of(struct uploads *us, const char *id, const struct files *f,
     return 0;
 }
 
-static int round_see(void *ctx, const char *name)
+static int examine(struct round *round, const char *id)
 {
-    struct round *round = ctx;
-    char id[UPLOAD_ID_LEN + 1];
     struct upload_info info;
     struct files f;
     struct err e = {0};
-    if (!id_of(name, ".info", id)) {
-        return 0;
-    }
     struct upload_seen seen = {.id = id, .project = ""};
     /* The accepted ones stay, and come to be nearly all: one question each. */
     int r = look_for_receipt(round->us, id, &e);
@@ -156,21 +151,40 @@ static int round_see(void *ctx, const char *name)
     return round->stopped < 0 ? 1 : 0;
 }
 
+static int round_see(void *ctx, const char *name)
+{
+    char id[UPLOAD_ID_LEN + 1];
+    return id_of(name, ".info", id) ? examine(ctx, id) : 0;
+}
+
+static int round_result(const struct round *round, struct err *e)
+{
+    if (round->stopped < 0) {
+        return err_set(e, round->stopped, "the scan was cancelled");
+    }
+    if (round->failed != 0 && e != NULL) {
+        *e = round->why;
+    }
+    return round->failed;
+}
+
 int uploads_scan(struct uploads *us, int (*each)(void *ctx, const struct upload_seen *seen),
                  void *ctx, struct err *e)
 {
     struct round round = {.us = us, .each = each, .ctx = ctx};
     int r = os_list(us->uploads, round_see, &round);
-    if (round.stopped < 0) {
-        return err_set(e, round.stopped, "the scan was cancelled");
+    return r < 0 ? err_os(e, r, "list", us->uploads) : round_result(&round, e);
+}
+
+int uploads_scan_watched(struct uploads *us, const struct upload_watch *watched,
+                         int (*each)(void *ctx, const struct upload_seen *seen), void *ctx,
+                         struct err *e)
+{
+    struct round round = {.us = us, .each = each, .ctx = ctx};
+    for (size_t i = 0; i < watched->count && round.stopped >= 0; i++) {
+        (void)examine(&round, watched->ids[i]);
     }
-    if (r < 0) {
-        return err_os(e, r, "list", us->uploads);
-    }
-    if (round.failed != 0 && e != NULL) {
-        *e = round.why;
-    }
-    return round.failed;
+    return round_result(&round, e);
 }
 
 /* ---- removal ---- */

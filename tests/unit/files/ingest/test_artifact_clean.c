@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <utime.h>
 
+#include "files/upload/upload_watch.h"
 #include "tests/lib/hang.h"
 #include "tests/unit/files/ingest/artifact_kit.h"
 
@@ -87,7 +88,9 @@ static void test_stale_uploads_go_and_accepted_ones_stay(void **state)
 {
     struct kit *k = stale_new();
     uint64_t before = metric_get(METRIC_ARTIFACT_EXPIRED);
-    (void)state;
+    if (*state != NULL) {
+        cleaner_round(k->artifact); /* so that the next one is short */
+    }
     kit_create(k, TEXT);
     assert_int_equal(kit_patch(k, 0, TEXT), 204);
     char accepted[sizeof k->id];
@@ -434,6 +437,7 @@ static void test_one_bad_file_stops_nothing(void **state)
     faults_reset();
     faults_arm(3, EIO, true, FAULT_ERROR);
     cleaner_round(k->artifact);
+    k->artifact->cleaner.short_rounds_left = 0;
     faults_count_only(OS_CALL_list, "uploads");
     faults_reset();
     faults_arm(1, EIO, true, FAULT_ERROR);
@@ -444,6 +448,76 @@ static void test_one_bad_file_stops_nothing(void **state)
     assert_true(kit_exists(k, "receipts", ".json"));
     kit_free(k);
     faults_uninstall();
+}
+
+/* Whether a round makes this call on a path with that text. The call fails. */
+static bool round_calls(struct kit *k, enum os_call call, const char *path)
+{
+    faults_count_only(call, path);
+    faults_reset();
+    faults_arm(1, EIO, false, FAULT_ERROR);
+    cleaner_round(k->artifact);
+    bool called = faults_fired() > 0;
+    faults_reset();
+    return called;
+}
+
+static void test_later_rounds_examine_only_unfinished_uploads(void **state)
+{
+    char accepted[UPLOAD_ID_LEN + 1];
+    (void)state;
+    faults_install(NULL);
+    struct kit *k = kit_new();
+    kit_create(k, TEXT);
+    assert_int_equal(kit_patch(k, 0, TEXT), 204);
+    memcpy(accepted, k->id, sizeof accepted);
+    kit_create(k, TEXT);
+    cleaner_round(k->artifact);
+    kit_create(k, TEXT);
+    upload_watch_add(k->artifact->uploads, k->id); /* it still counts once */
+    assert_false(round_calls(k, OS_CALL_list, "uploads"));
+    assert_int_equal(status_of(k).partial_uploads, 2);
+    assert_int_equal(kit_patch(k, 0, slice_of(text, 9)), 204);
+    assert_false(round_calls(k, OS_CALL_stat, accepted));
+    assert_int_equal(status_of(k).partial_bytes, 9);
+
+    /* Its remaining files expire although they have lost their description. */
+    char path[200];
+    (void)make_old(k);
+    kit_path(k, "uploads", ".info", path);
+    assert_int_equal(unlink(path), 0);
+    k->artifact->options.retention_ms = 7200000;
+    cleaner_round(k->artifact);
+    assert_true(kit_exists(k, "uploads", ""));
+    k->artifact->options.retention_ms = 1800000;
+    cleaner_round(k->artifact);
+    assert_false(kit_exists(k, "uploads", ""));
+    cleaner_round(k->artifact);
+    assert_false(round_calls(k, OS_CALL_stat, k->id));
+    kit_free(k);
+    faults_uninstall();
+}
+
+static void test_full_scans_find_what_is_not_watched(void **state)
+{
+    struct kit *k = kit_new();
+    (void)state;
+    cleaner_round(k->artifact);
+    for (unsigned i = 0; i < UPLOAD_WATCH_MAX; i++) {
+        upload_watch_add(k->artifact->uploads, "0123456789abcdef0123456789abcdef");
+    }
+    kit_create(k, TEXT);
+    cleaner_round(k->artifact);
+    assert_int_equal(status_of(k).partial_uploads, 1);
+
+    free(upload_watch_take(k->artifact->uploads).ids); /* as if another program had created it */
+    for (unsigned left = k->artifact->cleaner.short_rounds_left; left > 0; left--) {
+        cleaner_round(k->artifact);
+    }
+    assert_int_equal(status_of(k).partial_uploads, 0);
+    cleaner_round(k->artifact);
+    assert_int_equal(status_of(k).partial_uploads, 1);
+    kit_free(k);
 }
 
 static struct os_table slow;
@@ -546,6 +620,9 @@ int main(void)
         cmocka_unit_test(test_what_is_in_time_stays_and_is_counted),
         cmocka_unit_test(test_partials_are_bounded),
         cmocka_unit_test(test_stale_uploads_go_and_accepted_ones_stay),
+        cmocka_unit_test_prestate(test_stale_uploads_go_and_accepted_ones_stay, &(bool){true}),
+        cmocka_unit_test(test_later_rounds_examine_only_unfinished_uploads),
+        cmocka_unit_test(test_full_scans_find_what_is_not_watched),
         cmocka_unit_test(test_a_client_that_keeps_asking_keeps_its_upload),
         cmocka_unit_test(test_an_append_of_nothing_puts_nothing_off),
         cmocka_unit_test(test_attempts_are_bounded),
