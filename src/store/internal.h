@@ -122,7 +122,7 @@ void store_poison(struct store *s, const char *cause);
 /* Reads the instance's sums from project_counters: at open, and of what triggers count at ticks. */
 int store_read_sums(struct store *s, struct account_sums *out, struct err *e) MUST_CHECK;
 /* Submits the job that merges receipts, if it is due and not waiting already. */
-void store_merge_if_due(struct store *s, bool idle);
+void store_merge_if_due(struct store *s);
 
 /* control.c */
 int control_open(struct store *s, struct err *e) MUST_CHECK;

@@ -258,9 +258,9 @@ static void merged(struct store_job *job, int code, const struct err *e)
     }
 }
 
-void store_merge_if_due(struct store *s, bool idle)
+void store_merge_if_due(struct store *s)
 {
-    if (!s->merge_queued && receipts_due(s, idle)) {
+    if (!s->merge_queued && receipts_due(s)) {
         s->merge_queued = true;
         store_submit(s, &s->merge_job);
     }
@@ -392,21 +392,17 @@ void store_tick(struct store *s)
 {
     struct account_sums sums;
     struct err e;
-    bool idle = true;
 
     s->log.tick_due = s->log.waiting;
     if (s->log.waiting) {
         return;
-    }
-    for (int i = 0; i <= STORE_BACKGROUND; i++) {
-        idle = idle && TAILQ_EMPTY(&s->waiting[i]);
     }
     if (!s->poisoned) {
         look_for_space(s);
         (void)account_measure_disk(s);
         receipts_tick(s);
         control_tick(s);
-        store_merge_if_due(s, idle);
+        store_merge_if_due(s);
         /* Quarantine is counted by triggers: the table knows best. */
         if (store_read_sums(s, &sums, &e) == 0) {
             s->account.committed.quarantined = sums.quarantined;

@@ -257,7 +257,7 @@ static void end_turn(struct store *s, int code, struct err *why)
         fail_turn(s, why);
     } else {
         tell(s, 0, NULL);
-        store_merge_if_due(s, false);
+        store_merge_if_due(s);
     }
 }
 

@@ -141,12 +141,11 @@ void receipts_turn_undo(struct store *s)
     go_back(&s->receipts);
 }
 
-bool receipts_due(const struct store *s, bool idle)
+bool receipts_due(const struct store *s)
 {
     const struct receipts *rs = &s->receipts;
-    uint32_t min = idle && rs->run_min > RECEIPTS_RUN_IDLE ? RECEIPTS_RUN_IDLE : rs->run_min;
 
-    return rs->now.phase != RECEIPTS_IDLE || rs->young.count >= min;
+    return rs->now.phase != RECEIPTS_IDLE || rs->young.count >= rs->run_min;
 }
 
 bool receipts_hold(const struct store *s)

@@ -16,7 +16,6 @@
 #include "store/store.h"
 
 #define RECEIPTS_RUN      262144u  /* so many young ones begin a run */
-#define RECEIPTS_RUN_IDLE 65536u   /* when there is nothing else to do */
 #define RECEIPTS_HOLD     1048576u /* so many young ones: turns wait for the run under way */
 #define RECEIPTS_SLICE_NS UINT64_C(5000000)
 
@@ -84,8 +83,9 @@ void receipts_turn_begin(struct store *s);
 void receipts_turn_keep(struct store *s);
 void receipts_turn_undo(struct store *s);
 
-/* Is there a run to begin or to go on with? */
-bool receipts_due(const struct store *s, bool idle);
+/* Is there a run to begin or to go on with? An idle store starts none early: with random UUIDs a
+ * run changes the whole table, which the next backup then uploads. */
+bool receipts_due(const struct store *s);
 /* Too many young ones: intake waits for the merge. */
 bool receipts_hold(const struct store *s);
 /* Swaps in a filled filter; begins a larger one when the present one is full. */

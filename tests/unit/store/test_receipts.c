@@ -102,6 +102,20 @@ static void put_many(struct kit *k, uint64_t from, uint64_t to, int64_t *ids)
     }
 }
 
+static void test_an_idle_store_merges_no_earlier(void **state)
+{
+    struct kit k;
+    kit_start(&k);
+    k.s->receipts.young.count = RECEIPTS_RUN - 1;
+    store_tick(k.s);
+    assert_false(k.s->merge_queued);
+    k.s->receipts.young.count++;
+    assert_true(receipts_due(k.s));
+    k.s->receipts.young.count = 0;
+    kit_end(&k);
+    (void)state;
+}
+
 static void test_runs(void **state)
 {
     struct kit k;
@@ -121,7 +135,7 @@ static void test_runs(void **state)
     k.s->receipts.run_min = UINT32_MAX;
     put_many(&k, MANY, MANY + 15000, ids);
     k.s->receipts.run_min = 1;
-    store_merge_if_due(k.s, false);
+    store_merge_if_due(k.s);
     while (k.s->receipts.now.phase != RECEIPTS_MOVE) {
         assert_true(kit_turn(&k));
     }
@@ -167,7 +181,7 @@ static void test_slices_undone(void **state)
         k.s->receipts.run_min = UINT32_MAX;
         put_many(&k, 0, MANY, ids);
         k.s->receipts.run_min = 1;
-        store_merge_if_due(k.s, false);
+        store_merge_if_due(k.s);
         do {
             struct kit_job bad;
             phases[k.s->receipts.now.phase]++;
@@ -178,11 +192,11 @@ static void test_slices_undone(void **state)
             kit_turn(&k); /* a kept slice runs behind the undone one, unless the turn is undone */
             assert_int_equal(bad.told, 1);
             assert_int_equal(bad.code, codes[c]);
-            store_merge_if_due(k.s, false);
+            store_merge_if_due(k.s);
             k.s->receipts.run_min = UINT32_MAX;
             kit_turn(&k);
             if (k.s->receipts.now.phase != RECEIPTS_IDLE) {
-                store_merge_if_due(k.s, false);
+                store_merge_if_due(k.s);
             }
         } while (k.s->receipts.now.phase != RECEIPTS_IDLE);
         assert_true(phases[RECEIPTS_MOVE] > 0);
@@ -229,7 +243,7 @@ static void test_hold(void **state)
     put_many(&k, 0, 100, ids);
     assert_false(receipts_hold(k.s));
     k.s->receipts.run_min = 1;
-    store_merge_if_due(k.s, false);
+    store_merge_if_due(k.s);
     receipts_turn_begin(k.s);
     assert_int_equal(k.s->receipts.now.phase, RECEIPTS_SORT);
     k.s->receipts.young.count = RECEIPTS_HOLD; /* as if */
@@ -302,6 +316,7 @@ int main(void)
         cmocka_unit_test(test_set_against_a_list),
         cmocka_unit_test(test_filter),
         cmocka_unit_test(test_runs),
+        cmocka_unit_test(test_an_idle_store_merges_no_earlier),
         cmocka_unit_test(test_slices_undone),
         cmocka_unit_test(test_merge_by_hand),
         cmocka_unit_test(test_hold),
