@@ -5,6 +5,7 @@
 
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/reader_access.h"
+#include "events/clickhouse/shard_indexes.h"
 #include "events/clickhouse/shard_views.h"
 #include "events/clickhouse/statement.h"
 #include "events/schema/views.h"
@@ -144,6 +145,10 @@ void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options)
         buf_clear(&sql);
         shard_views_put(&sql, options->database, options->shards_cluster, on_cluster.ptr);
         database_rename(out, buf_slice(&sql), options->database, false);
+        out->failed |= sql.failed;
+        buf_clear(&sql);
+        shard_indexes_put(&sql, on_cluster.ptr); /* last, because a server may refuse these */
+        database_rename(out, buf_slice(&sql), options->database, true);
     }
     out->failed = out->failed || sql.failed || on_cluster.failed;
     buf_free(&on_cluster);

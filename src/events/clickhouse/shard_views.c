@@ -6,6 +6,7 @@
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/reader_access.h"
+#include "events/clickhouse/shard_indexes.h"
 #include "events/schema/views.h"
 
 enum form { DISTRIBUTED, OWN_COPY, DERIVED };
@@ -147,6 +148,7 @@ void shard_views_update(struct script *s)
     if (s->target->shards == NULL || !s->target->shards->verified) {
         return;
     }
+    shard_indexes_enable(s);
     s->outer = true;
     uint64_t states = read_states(s);
     mutex_lock(&lock);

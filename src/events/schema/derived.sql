@@ -241,6 +241,15 @@ SELECT * REPLACE (
   identity(received_at) AS received_at)
 FROM (SELECT {{part columns}} FROM tallyman.sessions_v1 WHERE is_state = 0{{own project}})
 
+-- shard_indexes.c explains the tuple. `project` has none: it would change its type, and the row policy reaches the index.
+-- name: stored parts of a shard
+WITH (SELECT {{strict}}) AS strict
+SELECT * REPLACE (
+  if(strict, identity(project), project) AS project,
+  if(strict, identity(tupleElement(tuple(began), assumeNotNull(strict))), began) AS began,
+  identity(received_at) AS received_at)
+FROM (SELECT {{part columns}} FROM tallyman.sessions_v1 WHERE is_state = 0)
+
 -- ---- Sessions ----
 
 -- Adds `opened` to {{rows}}: when the latest pause before the row ended, or 0. With {{stream}} it identifies a

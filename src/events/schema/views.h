@@ -16,7 +16,7 @@
  * row policy, and identity hides the column from index analysis. */
 #define ISOLATED_DICTIONARY(name) "materialize(identity(toString(" name "))) AS " name
 /* Any other column. materialize removes the sparse encoding. Only a strict run hides it from index
- * analysis. */
+ * analysis. Shards have a form of their own (shard_indexes.c). */
 #define ISOLATED_COLUMN(name) "materialize(if(strict, identity(" name "), " name ")) AS " name
 
 /* How a view recognizes a strict run. A reader on an external server cannot change settings. */
@@ -27,11 +27,13 @@
 
 /* The scalar subquery makes `strict` a constant, so that the planner removes the unused branch. */
 // clang-format off
-#define ISOLATED_ROWS_WITH(strict, list, isolated, plain, table, condition)                   \
-    "WITH (SELECT " strict ") AS strict SELECT " list(ISOLATED_DICTIONARY, ISOLATED_COLUMN)   \
+#define ROWS_ISOLATED_BY(column, strict, list, isolated, plain, table, condition)             \
+    "WITH (SELECT " strict ") AS strict SELECT " list(ISOLATED_DICTIONARY, column)            \
     isolated " FROM (SELECT " list(PLAIN_COLUMN, PLAIN_COLUMN) plain                          \
     " FROM " EVENTS_DATABASE "." table " FINAL WHERE is_deleted = 0" condition ")"
 // clang-format on
+#define ISOLATED_ROWS_WITH(strict, list, isolated, plain, table, condition) \
+    ROWS_ISOLATED_BY(ISOLATED_COLUMN, strict, list, isolated, plain, table, condition)
 #define ISOLATED_ROWS(strict, list, table, condition) \
     ISOLATED_ROWS_WITH(strict, list, "", "", table, condition)
 #define OWN_PROJECT " AND project = getSetting('log_comment')"

@@ -7,6 +7,7 @@ import pytest
 from both_engines import engines, serving
 from mutation_client import Client
 
+ENGINES = [*engines(pytest.mark.integration), pytest.param("shards", marks=pytest.mark.integration)]
 VIEWS = ["events", "raw_events", "persons", "person_distinct_ids", "person_events", "sessions", "groups"]
 ID = "'11111111-1111-1111-1111-111111111111'"
 # Each passes on the project's own row for most columns of that kind, and fails on, or describes, other values.
@@ -39,6 +40,7 @@ KNOWN = [
     "SELECT count() AS n FROM events WHERE toDateTime64(timestamp, 9) > 0",
     "SELECT count() AS n FROM person_events WHERE toDateTime64(timestamp, 9) > 0",
     "SELECT count() AS n FROM events WHERE intDiv(1, toYYYYMMDD(received_at) - 20200101) >= 0",
+    "SELECT count() AS n FROM persons, raw_events WHERE toDateTime64(timestamp, 9) > 0",
     "SELECT byteSize(session_id) AS x, dumpColumnStructure(event) AS y FROM raw_events",
     "SELECT toFixedString(project, 9) AS x, toUInt16(session_id) AS y FROM sessions WHERE toUInt16(session_id) > 0",
     "SELECT count() AS n FROM groups WHERE toFixedString(project, 9) != ''",
@@ -63,6 +65,9 @@ PROPERTY_KNOWN = [
     "FROM q_columns.person_events",
     "SELECT toFixedString(JSONExtractString(properties, '$browser'), 9) AS x FROM events",
     "SELECT count() AS n FROM person_events WHERE toUInt16(JSONExtractString(properties, 'plan')) > 0",
+    # A strict run on shards sends them the conditions on these views, unlike those on `events`.
+    "SELECT count() AS n FROM q_columns.events WHERE toDateTime64(timestamp, 9) > 0",
+    "SELECT count() AS n FROM q_columns.person_events WHERE accurateCast(event_id, 'UInt8') > 0",
 ]
 # Read directly, this view shows the events with an empty distinct_id, so it gets a project of its own.
 TIMELINE_VIEW = "q_columns.user_events"
@@ -75,17 +80,24 @@ TEXTS = "time_note, type, event, source, library, library_version"
 SPARSE = "anonymous_id, session_id, message_id, context, raw"
 
 
+def databases(server):
+    """Events go to the last one, which on shards is not the server that receives queries. Persons go to all."""
+    return server.clickhouse if isinstance(server.clickhouse, list) else [server]
+
+
 def insert(server, project, count, id, number, received, time, text, sparse, flag, keys, user=None):
     properties = f"toJSONString(mapFromArrays({keys}, arrayWithConstant({len(keys)}, {text})))" if keys else text
     rows = f"FROM numbers({count})"
-    server.sql(f"INSERT INTO tallyman.events_v2 (project, uuid, event_id, revision, received_at, timestamp, "
+    target = databases(server)[-1]
+    target.sql(f"INSERT INTO tallyman.events_v2 (project, uuid, event_id, revision, received_at, timestamp, "
                f"timestamp_sent, sent_at, corrected_at, distinct_id, {TEXTS}, {SPARSE}, properties) "
                f"SELECT {project}, {id}, {number}, {flag}, {received}, "
                f"{', '.join([time] * 4 + [user or text] + [text] * 6 + [sparse] * 5)}, {properties} {rows}")
-    server.sql(f"INSERT INTO tallyman.persons_v1 SELECT {project}, {id}, {flag}, {time}, {sparse}, 1, 0 {rows}")
-    server.sql(f"INSERT INTO tallyman.person_ids_v1 SELECT {project}, {id}, {text}, {id}, 0, 1, 0 {rows}")
-    for table in ("events_v2", "persons_v1", "person_ids_v1"):
-        server.sql(f"OPTIMIZE TABLE tallyman.{table} FINAL")
+    for target in databases(server):
+        target.sql(f"INSERT INTO tallyman.persons_v1 SELECT {project}, {id}, {flag}, {time}, {sparse}, 1, 0 {rows}")
+        target.sql(f"INSERT INTO tallyman.person_ids_v1 SELECT {project}, {id}, {text}, {id}, 0, 1, 0 {rows}")
+        for table in ("events_v2", "persons_v1", "person_ids_v1"):
+            target.sql(f"OPTIMIZE TABLE tallyman.{table} FINAL")
 
 
 def choose_columns(client):
@@ -117,7 +129,7 @@ def outcome(client, sql):
     return response.status, re.sub(r"__table\d+", "table", response.json["message"])
 
 
-@pytest.mark.parametrize("engine", engines(pytest.mark.integration))
+@pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("count", [25, pytest.param(int(os.environ.get("QUERIES", 300)), marks=pytest.mark.slow)])
 @pytest.mark.costly
 def test_other_projects_change_no_response(engine, count):
@@ -156,13 +168,13 @@ def test_other_projects_change_no_response(engine, count):
                "777000 + number", "if(number < 10, '2020-01-01', '2025-01-01')", "'2290-01-01'",
                "concat('secret (', toString(number), '-!')", "''", 0, keys and [*keys, "$secret"],
                user="if(number % 7 = 0, '', concat('secret (', toString(number), '-!'))")
-        parts = server.sql("SELECT uniq(_part) FROM tallyman.events_v2 WHERE received_at = '2025-01-01'")
+        parts = databases(server)[-1].sql("SELECT uniq(_part) FROM tallyman.events_v2 WHERE received_at = '2025-01-01'")
         assert parts.strip() == "1"
         shared = {sql: outcome(clients[sql], sql) for sql in queries}
         assert {sql: (alone[sql], shared[sql]) for sql in queries if alone[sql] != shared[sql]} == {}
 
 
-@pytest.mark.parametrize("engine", engines(pytest.mark.integration))
+@pytest.mark.parametrize("engine", ENGINES)
 def test_views_keep_the_types_and_indexes_of_their_tables(engine):
     with serving(engine) as server:
         client = Client(server)
@@ -173,6 +185,8 @@ def test_views_keep_the_types_and_indexes_of_their_tables(engine):
             columns = {f"{c['name']}\t{c['type']}" for c in outcome(client, f"DESCRIBE {view}")[1]}
             assert columns < set(server.sql("SELECT name, type FROM system.columns WHERE database = 'tallyman' "
                                             f"AND table = '{table}' FORMAT TSVRaw").split("\n"))
+        if engine == "shards":  # test_rows_read.py shows that each shard uses its indexes
+            return
         plan = server.sql("EXPLAIN indexes = 1 SELECT count() FROM q.raw_events WHERE timestamp > '2020-01-01' AND "
                           f"distinct_id = 'a' SETTINGS log_comment = '{client.name}'")
         assert "i_time" in plan and "i_who" in plan

@@ -105,6 +105,9 @@ static void put_settings(struct buf *out, const struct reader_profile *profile, 
         /* These rewrites slow down the planning of reports. */
         {"optimize_and_compare_chain", "0"},
         {"optimize_syntax_fuse_functions", "0"},
+        /* ClickHouse underestimates the rows of a view, and would build the hash table from the
+         * events instead of the persons. */
+        {"query_plan_join_swap_table", "0"},
         /* Read statistics would count other projects' rows. */
         {"output_format_write_statistics", "0"},
         {"readonly", "1"},
