@@ -266,7 +266,9 @@ int client_query_read(struct client_query *q, struct http_request *req, struct s
         return ERR_INVALID_QUERY;
     }
     if (http_header(req, "content-type", &type, NULL) && slice_starts(type, SLICE("multipart/"))) {
-        return client_fail(e, CODE_NOT_IMPLEMENTED, "forms and external data are not supported");
+        return client_fail(e, CODE_NOT_IMPLEMENTED,
+                           "forms and external data are not supported; some drivers send long "
+                           "parameters as a form, so put long lists into the statement");
     }
     choose_id(q, http_arena(req));
     buf_put_slice(&q->sql, o.sql);

@@ -179,6 +179,8 @@ def test_session_timezone(shop):
 
 
 def test_errors_name_the_cause(shop):
+    form = shop.send("--x--", headers={"Content-Type": "multipart/form-data; boundary=x"}).data
+    assert form.startswith(b"Code: 48.") and b"put long lists into the statement" in form
     for call in ("numbers(1)", "numbers_mt(1)", "generate_series(1, 1)", "generateSeries(1, 1)", "primes(1)",
                  "values(1)"):
         assert shop.text(f"SELECT count() FROM {call}") == "1\n"
