@@ -19,13 +19,16 @@
 
 /* What PostHog's configuration says, beside the key (spec/capture.md A7). autocapture_opt_out must
  * be there: without it autocapture stays off for new visitors. hasFeatureFlags makes the SDK
- * request the empty list of flags, which runs its callbacks and replaces its stored flags. */
+ * request the empty list of flags, which runs its callbacks and replaces its stored flags.
+ * Mobile SDKs report no crashes unless errorTracking allows it, and the app opts in too. posthog-js
+ * reads the top-level autocaptureExceptions instead, which would turn them on for every site. */
 #define CONFIG_MEMBERS                                                                             \
     "\"supportedCompression\":[\"gzip\",\"gzip-js\"],\"hasFeatureFlags\":true,"                    \
     "\"sessionRecording\":false,\"surveys\":false,\"heatmaps\":false,\"captureDeadClicks\":false," \
     "\"capturePerformance\":false,\"autocaptureExceptions\":false,\"autocapture_opt_out\":false,"  \
     "\"isAuthenticated\":false,\"toolbarParams\":{},\"editorParams\":{},\"siteApps\":[],"          \
-    "\"elementsChainAsString\":true,\"defaultIdentifiedOnly\":true"
+    "\"elementsChainAsString\":true,\"defaultIdentifiedOnly\":true,"                               \
+    "\"errorTracking\":{\"autocaptureExceptions\":true}"
 
 #define FLAGS_V1 "\"featureFlags\":[]"
 #define FLAGS_V3 "\"featureFlags\":{},\"featureFlagPayloads\":{}"

@@ -69,6 +69,7 @@ static void assert_config(struct slice c)
     assert_member(c, "heatmaps", "false");
     assert_member(c, "capturePerformance", "false");
     assert_member(c, "autocaptureExceptions", "false");
+    assert_member(c, "errorTracking", "{\"autocaptureExceptions\":true}");
     assert_member(c, "autocapture_opt_out", "false");
     assert_member(c, "isAuthenticated", "false");
     assert_member(c, "toolbarParams", "{}");
