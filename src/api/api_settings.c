@@ -108,13 +108,14 @@ static void put_warning(struct call *call, const struct artifact_sink *given)
                        directory ? "write to" : "read", path, strerror(-r));
     }
     if (call_input(call, "enrich")->number != 0 && call->m->capture != NULL &&
-        !capture_has_country_source(call->m->capture)) {
+        capture_country_source(call->m->capture, true) == COUNTRY_NONE) {
         size_t used = strlen(text);
 
-        (void)snprintf(text + used, sizeof text - used,
-                       "%senrichment adds profile values, but no country until the server has "
-                       "country_header or country_database",
-                       used > 0 ? "; " : "");
+        (void)snprintf(
+            text + used, sizeof text - used,
+            "%senrichment adds profile values, but no country until the server starts with "
+            "the package tzdata, country_header or country_database",
+            used > 0 ? "; " : "");
     }
     if (text[0] != '\0') {
         jw_cstr(call->out, "warning", text);

@@ -549,5 +549,6 @@ int serve_run(const struct config *c, struct err *e)
     watchdog_stop();
     spawner_stop(&sv.spawner);
     country_close(sv.capture_options.countries);
+    zone_countries_free(sv.capture_options.zone_countries);
     return r;
 }

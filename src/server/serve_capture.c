@@ -35,7 +35,9 @@ int serve_capture_options(const struct config *c, struct capture_options *out, s
         out->country_header[i] = (char)ascii_lower(c->country_header[i]);
     }
     int r = http_networks_parse(c->trusted_proxies, &out->proxies, e);
-    return r != 0 || c->country_database[0] == '\0'
-               ? r
-               : country_open(c->country_database, &out->countries, e);
+    if (r != 0) {
+        return r;
+    }
+    return c->country_database[0] != '\0' ? country_open(c->country_database, &out->countries, e)
+                                          : zone_countries_load(&out->zone_countries, e);
 }

@@ -5,8 +5,8 @@
 #include "config/config.h"
 #include "events/ingest/capture.h"
 
-/* Call it before the sandbox is entered, since it reads the country database. The caller closes
- * out->countries. */
+/* Call it before the sandbox is entered, since it reads the country database. The caller frees
+ * out->countries and out->zone_countries. */
 int serve_capture_options(const struct config *c, struct capture_options *out,
                           struct err *e) MUST_CHECK;
 /* The directory of posthog-js, which may not exist. It is valid for the life of the process. */

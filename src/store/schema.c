@@ -167,7 +167,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   removal_bounds,
                                                   kept_reports,
                                                   SCHEMA_CONSOLE_SESSIONS,
-                                                  key_sources};
+                                                  key_sources,
+                                                  SCHEMA_ENRICHMENT_FROM_ZONE};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

@@ -15,6 +15,7 @@
 #include "base/log.h"
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/shards.h"
+#include "events/ingest/capture.h"
 #include "events/schema/events_schema.h"
 #include "files/package/deleted_project.h"
 #include "files/package/retention.h"
@@ -34,6 +35,10 @@
 #include "worker/job.h"
 
 static const char *const cookieless_days[] = {"utc", "visitor", NULL};
+static const char *const country_sources[] = {[COUNTRY_FROM_ADDRESS] = "address",
+                                              [COUNTRY_FROM_ZONE] = "timezone",
+                                              [COUNTRY_NONE] = "none",
+                                              NULL};
 
 /* An adopted key comes first, because visitors' cookies and opt-outs are stored under it. */
 static const struct key *capture_key(const struct control *c, int64_t project)
@@ -67,6 +72,10 @@ static void put_project(struct call *call, const struct project *p)
     }
     if (p->enrich) {
         jw_bool(b, "enrich", true);
+    }
+    if (p->enrich && call->m->capture != NULL) {
+        jw_cstr(b, "country_source",
+                country_sources[capture_country_source(call->m->capture, p->enrich_from_zone)]);
     }
     json_put_name(b, "artifacts");
     manage_put_artifacts(b, &p->artifacts);
@@ -549,6 +558,8 @@ static const struct field settings[] = {
         FIELD(TEXT, "cookieless_day", "When cookieless IDs change", .choices = cookieless_days,    \
               .optional = true),                                                                   \
         FIELD(BOOL, "enrich", "Present if enrichment is on", .optional = true),                    \
+        FIELD(TEXT, "country_source", "Where enrichment finds the country",                        \
+              .choices = country_sources, .optional = true),                                       \
         FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true),        \
         FIELD(OBJECT, "exclude", "What its reports leave out; needs project:manage or query:read", \
               .optional = true),                                                                   \

@@ -119,11 +119,6 @@ struct capture *capture_new(struct store *store, const struct capture_options *o
     return c;
 }
 
-bool capture_has_country_source(const struct capture *c)
-{
-    return c->options.country_header[0] != '\0' || c->options.countries != NULL;
-}
-
 void capture_attach(struct capture *c, struct store *store)
 {
     c->store = store;

@@ -8,6 +8,7 @@
 #define INGEST_CAPTURE_CAPTURE_H
 
 #include "events/ingest/country.h"
+#include "events/ingest/zone_countries.h"
 #include "http/forwarded.h"
 #include "http/http.h"
 #include "store/projects/control.h"
@@ -24,10 +25,11 @@ struct capture_options {
     uint64_t event_bytes_max;   /* 1 MiB an event */
     uint32_t batch_events_max;  /* 50,000 on /batch */
 
-    struct http_networks proxies;       /* whose forwarded addresses are trusted */
-    const char *sdk_directory;          /* of posthog-js; borrowed; NULL: /static has nothing */
-    char country_header[65];            /* in lower case; empty: none */
-    struct country_database *countries; /* borrowed; may be NULL */
+    struct http_networks proxies;          /* whose forwarded addresses are trusted */
+    const char *sdk_directory;             /* of posthog-js; borrowed; NULL: /static has nothing */
+    char country_header[65];               /* in lower case; empty: none */
+    struct country_database *countries;    /* borrowed; may be NULL */
+    struct zone_countries *zone_countries; /* likewise */
 };
 
 /* on_committed (may be NULL) is called on the loop thread after a commit that stored events. */
@@ -36,8 +38,9 @@ struct capture_options {
 struct capture *capture_new(struct store *store, const struct capture_options *options,
                             void (*on_committed)(void *ctx), void *ctx);
 void capture_attach(struct capture *c, struct store *store);
-/* True if a header or a database can give enrichment a country. */
-bool capture_has_country_source(const struct capture *c);
+/* Where enrichment finds countries. Time zones serve only without a header and a database. */
+enum country_source { COUNTRY_FROM_ADDRESS, COUNTRY_FROM_ZONE, COUNTRY_NONE };
+enum country_source capture_country_source(const struct capture *c, bool allows_zones);
 /* Where UUIDs with a pruned receipt are looked up. Borrowed; may be NULL. */
 struct clickhouse_options;
 void capture_set_clickhouse(struct capture *c, const struct clickhouse_options *target);

@@ -1,9 +1,10 @@
-/* Enrichment adds to a PostHog event what PostHog's server would: the country, and `$set` and
+/* Enrichment adds to a PostHog event what PostHog's server would: the country, `$os`, and `$set` and
  * `$set_once` entries for the profile. They go into the event's text, so that persons, webhooks and
  * `person build` treat them like values from the client.
  *
  * Invariant: nothing that the client sent is replaced, and no address is added. */
 #include "events/ingest/posthog_fields.h"
+#include "events/ingest/zone_countries.h"
 #include "events/persons/flag.h"
 
 /* Enrichment must not push a profile over its size limit, which would refuse the client's own
@@ -27,23 +28,24 @@ static const struct slice profile_names[] = {
     NAME("twclid"), NAME("li_fat_id"), NAME("mc_cid"), NAME("igshid"), NAME("ttclid"),
     NAME("rdt_cid"), NAME("irclid"), NAME("_kx"), NAME("epik"), NAME("qclid"), NAME("sccid"),
     NAME("$referring_domain"), NAME("$pathname"), NAME("$referrer"), NAME("$current_url")};
-enum { VALUE_COUNTRY, VALUE_ORIGIN = 16 };
+enum { VALUE_COUNTRY, VALUE_OS = 8, VALUE_OS_NAME, VALUE_OS_VERSION, VALUE_ORIGIN = 16 };
 #define VALUE_COUNT (sizeof profile_names / sizeof *profile_names)
 
 /* The first three are also top-level fields. */
 enum { SET, SET_ONCE, PROPERTIES, COUNTRY, ADDRESS, NO_COUNTRY, PROFILE, IDENTIFIED, DEVICE,
-       FIELD_COUNT };
+       TIME_ZONE, OS, OS_NAME, IS_SERVER, FIELD_COUNT };
 static const struct slice field_names[FIELD_COUNT] = {
     NAME("$set"), NAME("$set_once"), NAME("properties"), NAME(COUNTRY_NAME), NAME("$ip"),
     NAME("$geoip_disable"), NAME("$process_person_profile"), NAME("$is_identified"),
-    NAME("$device_id")};
+    NAME("$device_id"), NAME("$timezone"), NAME("$os"), NAME("$os_name"), NAME("$is_server")};
 // clang-format on
 
 struct enricher {
     struct slice top[FIELD_COUNT], property[FIELD_COUNT]; /* of the event as it was sent */
     char country[sizeof "\"DE\""];                        /* as JSON; empty if none is added */
+    struct slice os;                                      /* likewise */
     struct buf added[PROPERTIES]; /* entries for SET and SET_ONCE, each after a comma */
-    struct buf properties, text;
+    struct buf zone, properties, text;
 };
 
 /* ---- JSON ---- */
@@ -114,6 +116,28 @@ static void copy_until(struct buf *out, const char **at, struct slice value)
 
 /* ---- what to add ---- */
 
+enum country_source capture_country_source(const struct capture *c, bool allows_zones)
+{
+    if (c->options.country_header[0] != '\0' || c->options.countries != NULL) {
+        return COUNTRY_FROM_ADDRESS;
+    }
+    return allows_zones && c->options.zone_countries != NULL ? COUNTRY_FROM_ZONE : COUNTRY_NONE;
+}
+
+/* The event's time zone, or empty. It is unescaped, because some SDKs write "Europe\/Berlin". */
+static struct slice read_zone(struct enricher *n)
+{
+    struct slice zone;
+
+    if (is_null(n->property[TIME_ZONE]) || !json_string_raw(n->property[TIME_ZONE], &zone) ||
+        zone.len == 0 || zone.len > ZONE_NAME_BYTES_MAX * strlen("\\u0000")) {
+        return SLICE("");
+    }
+    buf_clear(&n->zone);
+    json_unescape(zone, &n->zone);
+    return buf_slice(&n->zone);
+}
+
 static void find_country(struct enricher *n, const struct capture_batch *b)
 {
     const struct country_database *db = b->c->options.countries;
@@ -124,7 +148,9 @@ static void find_country(struct enricher *n, const struct capture_batch *b)
     if (n->property[COUNTRY].len > 0 || slice_eq(n->property[NO_COUNTRY], SLICE("true"))) {
         return;
     }
-    if (is_null(n->property[ADDRESS])) {
+    if (capture_country_source(b->c, b->project->enrich_from_zone) == COUNTRY_FROM_ZONE) {
+        (void)zone_countries_find(b->c->options.zone_countries, read_zone(n), code);
+    } else if (is_null(n->property[ADDRESS])) {
         /* The sender of past events is not the visitor. */
         if (!b->historical && !country_parse(slice_cstr(b->client_country), code)) {
             (void)country_of_address(db, b->client_address, code);
@@ -137,6 +163,14 @@ static void find_country(struct enricher *n, const struct capture_batch *b)
     if (code[0] != '\0') {
         memcpy(n->country, (char[]){'"', code[0], code[1], '"', '\0'}, sizeof n->country);
     }
+}
+
+/* Mobile SDKs send only `$os_name`, and reports read `$os`. */
+static void find_os(struct enricher *n)
+{
+    bool copies = n->property[OS].len == 0 && !is_null(n->property[OS_NAME]);
+
+    n->os = copies ? n->property[OS_NAME] : SLICE("");
 }
 
 static bool client_sends(const struct enricher *n, int list)
@@ -214,6 +248,11 @@ static void find_profile_values(struct enricher *n, const struct queue_event *q)
     if (n->country[0] != '\0') {
         values[VALUE_COUNTRY] = slice_cstr(n->country);
     }
+    if (slice_eq(n->property[IS_SERVER], SLICE("true"))) { /* its system is not the user's */
+        values[VALUE_OS] = values[VALUE_OS_NAME] = values[VALUE_OS_VERSION] = SLICE("");
+    } else if (n->os.len > 0) {
+        values[VALUE_OS] = n->os;
+    }
     for (size_t i = 0; i < VALUE_COUNT; i++) {
         if (values[i].len > 0 && !anonymous) {
             add_entry(n, SET, profile_names[i], values[i]);
@@ -247,6 +286,10 @@ static void write_properties(struct enricher *n)
     if (n->country[0] != '\0') {
         put_name(out, SLICE(COUNTRY_NAME));
         buf_put_cstr(out, n->country);
+    }
+    if (n->os.len > 0) {
+        put_name(out, field_names[OS]);
+        buf_put_slice(out, n->os);
     }
     for (int list = SET; list <= SET_ONCE; list++) {
         if (n->added[list].len > 0 && n->property[list].len == 0) {
@@ -282,11 +325,13 @@ static bool enrich_event(struct enricher *n, struct capture_batch *b, struct que
     find_values(q->text, field_names, PROPERTIES + 1, n->top);
     find_values(n->top[PROPERTIES], field_names, FIELD_COUNT, n->property);
     find_country(n, b);
+    find_os(n);
     find_profile_values(n, q);
-    if (n->added[SET].failed || n->added[SET_ONCE].failed) {
+    if (n->zone.failed || n->added[SET].failed || n->added[SET_ONCE].failed) {
         return false;
     }
-    if (n->country[0] == '\0' && n->added[SET].len == 0 && n->added[SET_ONCE].len == 0) {
+    if (n->country[0] == '\0' && n->os.len == 0 && n->added[SET].len == 0 &&
+        n->added[SET_ONCE].len == 0) {
         return true;
     }
     write_event(n, slice_trim(q->text));
@@ -319,6 +364,7 @@ int capture_enrich(struct capture_batch *b, struct err *e)
     }
     buf_free(&n.added[SET]);
     buf_free(&n.added[SET_ONCE]);
+    buf_free(&n.zone);
     buf_free(&n.properties);
     buf_free(&n.text);
     return memory ? 0 : err_set(e, ERR_OVERLOADED, "the server is busy; nothing was stored");

@@ -5,6 +5,10 @@
 #include "store/store.h"
 
 #define SCHEMA_ENRICHMENT "CREATE TABLE enriched_projects(project INTEGER PRIMARY KEY) STRICT;"
+/* Whether countries may come from time zones. An upgrade must not start to collect them, so a
+ * project that is already enriched has 0 until enrichment is turned on again. */
+#define SCHEMA_ENRICHMENT_FROM_ZONE \
+    "ALTER TABLE enriched_projects ADD COLUMN from_zone INTEGER NOT NULL DEFAULT 0;"
 
 /* Inside a job. */
 int enrichment_set(struct store *s, int64_t project, bool enabled, struct err *e) MUST_CHECK;

@@ -2,6 +2,7 @@
 import contextlib
 import ipaddress
 import json
+import pathlib
 import random
 import sqlite3
 import subprocess
@@ -61,6 +62,13 @@ def shared(tmp_path_factory):
         yield running
 
 
+@pytest.fixture(scope="module")
+def plain():
+    """A server with neither a header nor a database for countries."""
+    with serving() as running:
+        yield running
+
+
 def enriched(running, *more):
     project = running.project()
     assert "enrich on" in running.server.cli("project", "set", project.name, "--enrich", *more, check=0).stdout
@@ -73,6 +81,16 @@ def event(properties, name="$pageview", **more):
 
 def stored(project):
     return [json.loads(row["properties"]) for row in project.rows()]
+
+
+def countries_of(project, zones):
+    assert project.batch([event({"$timezone": zone}, "click") for zone in zones]).status == 200
+    return {row["$timezone"]: row.get(COUNTRY) for row in stored(project)}
+
+
+def country_source(project):
+    shown = project.door.server.cli("project", "show", project.name, "--json", check=0)
+    return json.loads(shown.stdout)["country_source"]
 
 
 def profile(project):
@@ -96,14 +114,93 @@ def test_only_projects_with_the_setting_are_enriched(shared):
 
 def test_turning_it_on_warns_if_the_server_has_no_source_of_countries(shared, tmp_path):
     assert shared.server.cli("project", "set", shared.project().name, "--enrich", check=0).stderr == ""
-    with serving() as running:
-        cli, warning = running.server.cli, "country_header or country_database"
+    with serving(env={"TZDIR": str(tmp_path)}) as running:
+        cli, warning = running.server.cli, "tzdata, country_header or country_database"
         assert warning in cli("project", "create", "blog", "--enrich", check=0).stderr
         assert cli("project", "set", "blog", "--no-enrich", check=0).stderr == ""
         assert warning in cli("project", "set", "blog", "--enrich", check=0).stderr
         both = cli("project", "set", "blog", "--enrich", "--credentials-file", str(tmp_path / "absent"),
                    "--endpoint", running.server.url, "--region", "r", "--bucket", "files", check=0).stderr
         assert warning in both and "cannot read" in both
+        project = enriched(running)
+        assert (country_source(project), countries_of(project, ["Europe/Berlin"])) == ("none", {"Europe/Berlin": None})
+
+
+def test_without_another_source_the_time_zone_gives_the_country(plain):
+    project = plain.project()
+    assert plain.server.cli("project", "set", project.name, "--enrich", check=0).stderr == ""
+    rows = [line.split("\t") for line in pathlib.Path("/usr/share/zoneinfo/zone.tab").read_text().splitlines()]
+    expected = {row[2]: row[0] for row in rows if not row[0].startswith("#")} | {
+        "Europe/Amsterdam": "NL", "Europe/Bratislava": "SK", "Asia/Calcutta": "IN", "Europe/Kiev": "UA",
+        "US/Pacific": "US", "America/Argentina/ComodRivadavia": "AR", "Africa/Asmera": "ER", "Iceland": "IS",
+        "America/Coral_Harbour": "CA", "Pacific/Truk": "FM", "Pacific/Ponape": "FM"}
+    expected |= dict.fromkeys(["UTC", "Etc/UTC", "GMT", "Etc/GMT+5", "Etc/Unknown", "CET", "Mars/Olympus", "Europe",
+                               "Europe/Berlin\0", "", "x" * 5000, 60, None])
+    assert countries_of(project, expected) == expected
+    assert country_source(project) == "timezone"
+
+
+def test_a_zones_own_row_wins_over_its_link(tmp_path):
+    (tmp_path / "zone.tab").write_text("#NO\t+0+0\tEurope/Oslo\nBE\t+0+0\tEurope/Brussels\r\nDE\n\"'\t+0+0\tOdd\n"
+                                       "NL\t+0+0\tEurope/Amsterdam\ta comment")
+    links = {"Europe/Amsterdam": "NL", "Europe/Older": "BE", "CET": None}
+    (tmp_path / "tzdata.zi").write_text("".join(f"L Europe/Brussels {name}\n" for name in links))
+    expected = links | {"Europe/Brussels": "BE", "Europe/Oslo": None, "Odd": None}
+    with serving(env={"TZDIR": str(tmp_path)}) as running:
+        assert countries_of(enriched(running), expected) == expected
+
+
+def test_the_zones_country_follows_the_events_options_and_fills_the_profile(plain):
+    project, never, tokyo = enriched(plain), plain.project(), {"$timezone": "Asia/Tokyo"}
+    cases = [({"$geoip_disable": True}, None), ({COUNTRY: "SE"}, "SE"), ({"$ip": FRENCH}, "JP")]
+    project.batch([event(tokyo | more, "click") for more, _ in cases])
+    project.batch([event(tokyo, "click")], historical_migration=True)
+    escaped = json.dumps({"api_key": project.token, "batch": [event(tokyo, "$screen")]}).replace("/", "\\/")
+    assert plain.post("/batch", escaped.encode()).status == 200
+    assert [row.get(COUNTRY) for row in stored(project)] == [code for _, code in cases] + ["JP", "JP"]
+    assert profile(project) == {COUNTRY: "JP", "$initial_geoip_country_code": "JP"}
+    assert countries_of(never, ["Asia/Tokyo"]) == {"Asia/Tokyo": None}
+
+
+def test_a_server_with_another_source_ignores_the_zone(shared):
+    with serving("--trusted-proxies", "127.0.0.1", "--country-header", "CF-IPCountry") as header_only:
+        for project in (enriched(shared), enriched(header_only)):
+            assert (country_source(project), countries_of(project, ["Asia/Tokyo"])) == ("address", {"Asia/Tokyo": None})
+
+
+def test_a_project_enriched_before_the_upgrade_uses_zones_once_it_is_turned_on_again():
+    with serving() as running:
+        server, renewed, untouched = running.server, enriched(running), enriched(running)
+        assert server.stop() == 0
+        with contextlib.closing(sqlite3.connect(server.data / "tallyman.sqlite")) as db:
+            db.executescript("ALTER TABLE enriched_projects DROP from_zone; PRAGMA user_version = 32")
+        server.start()
+        server.cli("project", "set", renewed.name, "--enrich", check=0)
+        server.cli("project", "set", untouched.name, "--timezone", "Asia/Tokyo", check=0)
+        server.kill()
+        server.start()
+        for project, source, code in ((renewed, "timezone", "JP"), (untouched, "none", None)):
+            project.batch([event({"$timezone": "Asia/Tokyo", "$os": "iOS"})])
+            assert (country_source(project), stored(project)[0].get(COUNTRY)) == (source, code)
+            assert profile(project)["$os"] == "iOS"
+
+
+def test_a_mobile_apps_os_name_fills_a_missing_os(plain):
+    project = enriched(plain)
+    unchanged = [{"$os_name": "iOS", "$os": "own"}, {"$os_name": "iOS", "$os": None}, {"$os_name": None}]
+    project.batch([event(properties, "tap") for properties in [{"$os_name": "iOS"}, *unchanged]])
+    assert stored(project) == [{"$os_name": "iOS", "$os": "iOS"}, *unchanged]
+    project.batch([event({"$os_name": "Android"}, "$screen")])
+    assert profile(project) == dict.fromkeys(["$os", "$os_name", "$initial_os", "$initial_os_name"], "Android")
+
+
+def test_a_servers_operating_system_stays_out_of_the_profile(plain):
+    project = enriched(plain)
+    backend = {"$is_server": True, "$os_name": "Linux", "$os_version": "12", "$set": {"plan": "pro"}}
+    project.batch([event(backend, "signup"), event({"$is_server": False, "$os": "Windows"}),
+                   event(backend | {"$os": "Linux", "utm_source": "nl"}, "paid")])
+    assert profile(project) == {"plan": "pro", "$os": "Windows", "$initial_os": "Windows", "utm_source": "nl",
+                                "$initial_utm_source": "nl"}
 
 
 def test_the_country_and_never_the_address_is_stored(shared):

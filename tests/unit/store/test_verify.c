@@ -165,7 +165,7 @@ static const struct {
     {"UPDATE keys SET project = 9 WHERE id = 2", "key 2: there is no project 9"},
     {"INSERT INTO delivery_state VALUES(9, 1)", "delivery state: there is no project 9"},
     {"INSERT INTO cookieless_projects VALUES(9, 1)", "cookieless mode: there is no project 9"},
-    {"INSERT INTO enriched_projects VALUES(9)", "enrichment: there is no project 9"},
+    {"INSERT INTO enriched_projects VALUES(9, 1)", "enrichment: there is no project 9"},
     {"INSERT INTO shards VALUES(2, 'http://b', 0, 1)", "shard 2: it does not follow another"},
     {"INSERT INTO project_time_zones VALUES(9, 'UTC')", "time zone: there is no project 9"},
     {"INSERT INTO console_sessions VALUES(1, 9, 1, x'00', 1)",
@@ -196,8 +196,8 @@ static const struct {
     {"DROP TRIGGER events_added", "schema: trigger events_added is missing or different"},
     {"DROP INDEX keys_project", "schema: index keys_project is missing or different"},
     {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
-    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 32"},
-    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 32"},
+    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 33"},
+    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 33"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 
