@@ -152,7 +152,7 @@ static int await_backlog(struct task *t, struct err *e)
     if (strcmp(job_status(JOB_MUTATIONS).waiting, hold_text(HOLD_UNADOPTED)) == 0) {
         return wait_for(t, hold_text(HOLD_UNADOPTED));
     }
-    /* The sender of persons can rest for half a minute. */
+    /* The sender of persons can rest for a minute. */
     if (backlog.persons != 0 && os_clock_mono_ns() >= t->all->next_wake_ns) {
         t->all->next_wake_ns = os_clock_mono_ns() + WAKE_NS;
         job_wake(JOB_PERSONS);

@@ -15,6 +15,7 @@
 
 #include "base/timefmt.h"
 #include "events/clickhouse/reconcile_request.h"
+#include "events/delivery/sink.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
 #include "json/writer.h"
@@ -111,6 +112,9 @@ static int write_next(struct export_step *x, struct buf *text, struct err *e)
     const char *obstacle;
     int r = export_run_obstacle(x->run->db, x->run->row.project, &x->window, &obstacle, e);
 
+    if (obstacle != NULL && strcmp(obstacle, "queued_events") == 0 && x->run->all->sink != NULL) {
+        (void)sink_hurry(x->run->all->sink);
+    }
     if (r != 0 || obstacle != NULL) {
         x->run->wait_ms = BARRIER_POLL_MS;
         return r;

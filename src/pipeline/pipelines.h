@@ -17,6 +17,7 @@ struct pipelines {
     uint64_t held_bytes_max;
     struct journal *journal;
     const struct clickhouse_options *clickhouse; /* NULL: events are not delivered */
+    struct sink *sink;                           /* likewise */
     struct store *store;                         /* NULL until pipelines may run */
     struct http_server *server;
 

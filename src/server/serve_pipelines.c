@@ -92,6 +92,7 @@ void serve_pipelines_tick(struct serve_pipelines *p, const struct manage *m,
         p->all.store = m->store;
         p->all.server = server;
         p->all.clickhouse = m->clickhouse;
+        p->all.sink = m->sink;
     }
     if (p->relay.starts > 0 ||
         (db_number(store_db(m->store), NEEDS_RELAY, 0, &any, &(struct err){0}) == 0 && any != 0)) {

@@ -5,6 +5,7 @@
  * are delivered. Its row in person_rebuilds lasts until the last page, whichever operation
  * requests it. */
 #include "api/operations/mutations.h"
+#include "api/query/api_query.h"
 #include "events/clickhouse/statement.h"
 #include "events/parts/guard.h"
 #include "events/persons/person_rules.h"
@@ -88,6 +89,9 @@ static int read_page(struct call *call, struct err *e)
     struct build *b = call->state;
     int r = read_stage(call, e);
 
+    if (r == 0 && b->stage == WAITING) {
+        manage_flush_events(call->m, call->project);
+    }
     if (r != 0 || b->stage == RESETTING || b->stage == WAITING) {
         return r;
     }

@@ -1,6 +1,7 @@
 /* Turns an operation's inputs into persons. */
 #include "api/operations/mutations.h"
 #include "api/operations/persons.h"
+#include "api/query/api_query.h"
 #include "events/clickhouse/statement.h"
 #include "events/ingest/identity.h"
 #include "events/schema/persons_schema.h"
@@ -69,6 +70,7 @@ int persons_search_events(struct call *call, const struct slice *text, const str
     if (call->m->clickhouse == NULL) {
         return ERR_NOT_FOUND;
     }
+    manage_flush_events(call->m, call->project);
     buf_put_cstr(&rest, "is_deleted = 0 AND distinct_id != '' AND (0");
     if (text != NULL) {
         buf_put_cstr(&rest, " OR distinct_id = ");

@@ -107,6 +107,8 @@ struct manage_query {
 void manage_query_hurry(struct manage_query *q);
 /* The query's thread: waits up to two seconds for events and persons that were held back. */
 void manage_query_await(const struct manage_query *q);
+/* Both steps for a project's events, on the thread of an operation that reads them itself. */
+void manage_flush_events(struct manage *m, int64_t project);
 
 /* The query's own thread: reads the delivery state, asks the engine, and makes code, text and
  * body of what comes. Blocks, at most as long as a query may take and a second, after

@@ -80,3 +80,16 @@ void manage_query_await(const struct manage_query *q)
     }
     store_reader_close(reader);
 }
+
+void manage_flush_events(struct manage *m, int64_t project)
+{
+    struct manage_query q = {
+        .m = m, .submitted_ms = (int64_t)os_clock_real_ms(), .delivery.project = project};
+    struct sink_status status;
+
+    if (m->sink != NULL && sink_hurry(m->sink)) {
+        sink_get_status(m->sink, &status);
+        q.delivery.paced = !status.paused && status.error[0] == '\0';
+        manage_query_await(&q);
+    }
+}

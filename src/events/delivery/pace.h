@@ -1,33 +1,47 @@
 /* pace: limits how often small inserts go to the embedded engine.
  *
  * An insert costs the same files and syncs for one row as for thousands, and must be merged later.
- * So a burst of inserts may go at once, and after that one per interval. */
+ * So a burst of inserts may go at once, and after that one per interval. A query first has the
+ * waiting rows inserted, so a site with more rows gets a shorter interval. */
 #ifndef DELIVERY_PACE_H
 #define DELIVERY_PACE_H
 
 #include <stdint.h>
 
-#define PACE_BURST      10u
-#define PACE_EVENTS_NS  UINT64_C(8000000000)
-#define PACE_PERSONS_NS UINT64_C(30000000000)
+#define PACE_BURST    10u
+#define PACE_FEW_ROWS 100u
+
+/* The interval after an insert of up to PACE_FEW_ROWS rows, and after a larger one. */
+struct pace_intervals {
+    uint64_t few_ns, more_ns;
+};
+#define PACE_EVENTS  ((struct pace_intervals){UINT64_C(30000000000), UINT64_C(8000000000)})
+#define PACE_PERSONS ((struct pace_intervals){UINT64_C(60000000000), UINT64_C(30000000000)})
 
 struct pace {
     uint64_t refilled_ns; /* when the whole burst is available again; start with 0 */
 };
 
-/* The earliest time of the next insert: at most an interval after the last one. */
-static inline uint64_t pace_next_ns(const struct pace *p, uint64_t interval_ns)
+static inline uint64_t pace_slack_ns(struct pace_intervals intervals)
 {
-    uint64_t slack_ns = (PACE_BURST - 1) * interval_ns;
+    return (PACE_BURST - 1) * intervals.few_ns;
+}
+
+/* The earliest time of the next insert: at most an interval after the last one. */
+static inline uint64_t pace_next_ns(const struct pace *p, struct pace_intervals intervals)
+{
+    uint64_t slack_ns = pace_slack_ns(intervals);
 
     return p->refilled_ns > slack_ns ? p->refilled_ns - slack_ns : 0;
 }
 
 /* Counts an insert. One that was hurried leaves no debt. */
-static inline void pace_count(struct pace *p, uint64_t interval_ns, uint64_t now_ns)
+static inline void pace_count(struct pace *p, struct pace_intervals intervals, uint64_t rows,
+                              uint64_t now_ns)
 {
+    uint64_t interval_ns = rows <= PACE_FEW_ROWS ? intervals.few_ns : intervals.more_ns;
     uint64_t refilled_ns = (p->refilled_ns > now_ns ? p->refilled_ns : now_ns) + interval_ns;
-    uint64_t latest_ns = now_ns + PACE_BURST * interval_ns;
+    uint64_t latest_ns = now_ns + pace_slack_ns(intervals) + interval_ns;
 
     p->refilled_ns = refilled_ns < latest_ns ? refilled_ns : latest_ns;
 }

@@ -250,7 +250,7 @@ static bool gathered(struct sink *k)
 static uint64_t paced_until_ns(struct sink *k)
 {
     sink_lock(k);
-    uint64_t until_ns = pace_next_ns(&k->pace, PACE_EVENTS_NS);
+    uint64_t until_ns = pace_next_ns(&k->pace, PACE_EVENTS);
     sink_unlock(k);
     return until_ns;
 }
@@ -277,7 +277,7 @@ static bool next_batch(struct sink *k)
     case BATCH_READY:
         if (k->options.paced && !k->last_full) {
             sink_lock(k);
-            pace_count(&k->pace, PACE_EVENTS_NS, k->selected_ns);
+            pace_count(&k->pace, PACE_EVENTS, k->batch.rows.count, k->selected_ns);
             sink_unlock(k);
         }
         return true;

@@ -290,14 +290,14 @@ static int note_shards(void *script, struct store *s, struct err *e)
                                      e);
 }
 
-static uint64_t pause_ms(struct person_sender *s, bool sent)
+static uint64_t pause_ms(struct person_sender *s, uint64_t sent)
 {
     uint64_t now_ns = os_clock_mono_ns();
 
-    if (sent && s->job->clickhouse->target->embedded) {
-        pace_count(&s->pace, PACE_PERSONS_NS, now_ns);
+    if (sent != 0 && s->job->clickhouse->target->embedded) {
+        pace_count(&s->pace, PACE_PERSONS, sent, now_ns);
     }
-    uint64_t next_ns = pace_next_ns(&s->pace, PACE_PERSONS_NS);
+    uint64_t next_ns = pace_next_ns(&s->pace, PACE_PERSONS);
     uint64_t ms = next_ns > now_ns ? (next_ns - now_ns) / 1000000 : 0;
     return ms > INTERVAL_MS ? ms : INTERVAL_MS;
 }
@@ -339,7 +339,7 @@ int person_sender_step(struct job *job, struct err *e)
         return r;
     }
     note_success(s, &b);
-    job->next_ms = b.full ? 0 : pause_ms(s, b.marks != 0);
+    job->next_ms = b.full ? 0 : pause_ms(s, (uint64_t)b.marks);
     /* Rows failed, and none has passed since: this may be an outage. */
     if (b.marks == 0 && s->passed != 0 && !s->blamed && s->failure[0] != '\0') {
         return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", s->failure);

@@ -3,13 +3,15 @@ import time
 
 import pytest
 from capture_world import Far
+from export_client import ENV, Export, server_flags
 from live_files import live_paths
 from mutation_client import Client
+from real_minio import S3Relay
 from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 
-BURST, INTERVAL = 10, 8
+BURST, INTERVAL = 10, 30
 
 
 def identify(site, n):
@@ -34,16 +36,21 @@ def site(make_server):
     return client
 
 
-def test_steady_traffic_is_batched_and_a_query_flushes_it(site):
+def use_up_the_burst(site):
+    """Returns the number of events sent, and the time of the last."""
     def inserts():
         return site.request("GET", "/api/v1/status").json["sink"]["batches"]
 
     start, sent = time.monotonic(), 0
-    while sent < BURST + 1 + (time.monotonic() - start) / INTERVAL:  # use up the burst
+    while sent < BURST + 1 + (time.monotonic() - start) / INTERVAL:
         sent, last = sent + 1, time.monotonic()
         identify(site, sent)
         wait_for(lambda sent=sent: inserts() == sent)
+    return sent, last
 
+
+def test_steady_traffic_is_batched_and_a_query_flushes_it(site):
+    sent, last = use_up_the_burst(site)
     sent += 1
     identify(site, sent)
     time.sleep(0.5)
@@ -59,6 +66,33 @@ def test_steady_traffic_is_batched_and_a_query_flushes_it(site):
     site.sql("OPTIMIZE TABLE tallyman.events_v2 FINAL")
     table = site.sql("SELECT toString(uuid) FROM system.tables WHERE name = 'events_v2'").strip()
     wait_for(lambda: len(list(site.server.data.glob(f"engine/data/store/*/{table}/*_*_*_*"))) == 1)
+
+
+def test_nothing_that_needs_held_events_waits_for_the_interval(make_server, workdir, minio):
+    """The pace allows one insert for each interval, so more than that were hurried."""
+    def find(user):
+        wait_for(lambda: site.request("GET", f"persons?distinct_id={user}").status == 200)
+
+    def rebuild(_):
+        site.server.cli("person", "rebuild", site.name, "--yes", check=0)
+
+    def export(user):
+        wait_for(lambda: any(row["distinct_id"] == user for manifest in site.manifests().values()
+                             for file in manifest["files"] for row in site.read_file(manifest, file)))
+
+    with S3Relay(minio) as relay:
+        site = Export(make_server(*server_flags(workdir), env=ENV), minio, relay)
+        site.server.settle()
+        use_up_the_burst(site)
+        for step in find, rebuild, export:
+            if step is export:
+                site.create()
+            start, inserts = time.monotonic(), 0
+            while inserts <= 2 + (time.monotonic() - start) / INTERVAL:
+                assert inserts < 10, step.__name__
+                inserts += 1
+                site.capture(distinct_id=f"{step.__name__}{inserts}")
+                step(f"{step.__name__}{inserts}")
 
 
 @pytest.mark.slow
