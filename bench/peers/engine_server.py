@@ -26,6 +26,10 @@ def request(path: pathlib.Path, method: str, target: str, body: str | None) -> s
     return text
 
 
+def thread_seconds(thread: pathlib.Path) -> float:
+    return int((thread / "schedstat").read_text().split()[0]) / 1e9
+
+
 class Server:
     def __init__(self, process: subprocess.Popen[bytes], data: pathlib.Path) -> None:
         self.process, self.data = process, data
@@ -109,6 +113,18 @@ class Server:
         """User and system time of all the server's processes, including those that have ended."""
         fields = (pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in self.pids())
         return sum(int(ticks) for process in fields for ticks in process[11:15]) / os.sysconf("SC_CLK_TCK")
+
+    def loop_seconds(self) -> float:
+        """The event loop is the server's first thread."""
+        return thread_seconds(pathlib.Path(f"/proc/{self.process.pid}/task/{self.process.pid}"))
+
+    def worker_seconds(self) -> float:
+        seconds = 0.0
+        for thread in pathlib.Path(f"/proc/{self.process.pid}/task").iterdir():
+            with contextlib.suppress(OSError):  # other threads come and go
+                if (thread / "comm").read_text() == "http-worker\n":
+                    seconds += thread_seconds(thread)
+        return seconds
 
     def written_bytes(self) -> int:
         """What the server's processes have caused to be written to storage, in whole pages."""

@@ -5,6 +5,9 @@
  * Content-Encoding: gzip) are made before the clock starts, by two threads, at most --prepared of
  * them; when they run out the measured time ends early and the line says how long it was.
  *
+ * --batch N sends fewer events in a request. --browser sends them as posthog-js does: gzipped, to
+ * its endpoint and with a browser's headers.
+ *
  * Without --rate the loop is closed. With --rate EVENTS it is open: requests are due at even
  * distances, whatever the answers do, and latency counts from when a request was due.
  *
@@ -21,6 +24,7 @@
 #include "bench/tools/driver.h"
 
 #define BODY_MAX    (CAPTURE_BATCH * TRAFFIC_EVENT_MAX + 256u)
+#define HEAD_MAX    1024u
 #define REQUEST_MAX (BODY_MAX + 512u)
 #define MAKERS      2u
 
@@ -37,6 +41,8 @@ struct capture_load {
     int level;       /* -1: plain */
     double identify; /* percent of the events */
     uint64_t visitors;
+    uint64_t batch; /* events in a request */
+    bool browser;
     uint64_t prepared_max;
     uint64_t batch_next;      /* batches sent */
     uint64_t accepted;        /* as the answers say */
@@ -57,8 +63,8 @@ struct maker {
 static size_t put_body(const struct capture_load *l, uint64_t batch, char *out)
 {
     char *at = traffic_put(out, "{\"api_key\":\"%s\",\"batch\":[", l->token);
-    uint64_t g = l->ids.first + batch * CAPTURE_BATCH;
-    for (unsigned i = 0; i < CAPTURE_BATCH; i++, g++) {
+    uint64_t g = l->ids.first + batch * l->batch;
+    for (unsigned i = 0; i < l->batch; i++, g++) {
         at += capture_event_of(&l->traffic, &l->ids, capture_resolve(&l->ids, g), at).len;
         *at++ = ',';
     }
@@ -79,6 +85,23 @@ static size_t put_head(const struct driver *d, size_t body_len, bool gzip, char 
     return (size_t)n;
 }
 
+static size_t put_browser_head(const struct driver *d, size_t body_len, char *out)
+{
+    int n = snprintf(out, HEAD_MAX,
+                     "POST /i/v0/e/ HTTP/1.1\r\nHost: %s:%u\r\nConnection: keep-alive\r\n"
+                     "Content-Length: %zu\r\nContent-Type: text/plain\r\nAccept: */*\r\n"
+                     "User-Agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36"
+                     " (KHTML, like Gecko) Chrome/156.0.0.0 Safari/537.36\r\n"
+                     "Origin: https://shop.example\r\nReferer: https://shop.example/\r\n"
+                     "Sec-Fetch-Site: same-site\r\nSec-Fetch-Mode: cors\r\n"
+                     "Sec-Fetch-Dest: empty\r\nAccept-Encoding: gzip, deflate, br, zstd\r\n"
+                     "Accept-Language: en-US,en;q=0.9\r\n\r\n",
+                     d->host, (unsigned)d->port, body_len);
+    ensure(n > 0);
+    ensure((unsigned)n < HEAD_MAX);
+    return (size_t)n;
+}
+
 static void make_request(struct maker *m, z_stream *z, uint64_t batch, char *plain, char *packed)
 {
     const struct capture_load *l = m->l;
@@ -95,8 +118,9 @@ static void make_request(struct maker *m, z_stream *z, uint64_t batch, char *pla
     }
     size_t packed_len = REQUEST_MAX - z->avail_out;
     struct request *r = &m->l->prepared[batch];
-    r->ptr = must_alloc(packed_len + 512);
-    size_t head_len = put_head(m->d, packed_len, true, r->ptr);
+    r->ptr = must_alloc(packed_len + HEAD_MAX);
+    size_t head_len = l->browser ? put_browser_head(m->d, packed_len, r->ptr)
+                                 : put_head(m->d, packed_len, true, r->ptr);
     memcpy(r->ptr + head_len, packed, packed_len);
     r->len = head_len + packed_len;
 }
@@ -143,7 +167,8 @@ static void load_prepare(struct driver *d, struct driver_conn *c)
         c->iov[0] = (struct iovec){.iov_base = r->ptr, .iov_len = r->len};
         c->iov_count = 1;
         if (l->batch_next == l->prepared_max) {
-            driver_end_now(d); /* this was the last one */
+            driver_end_now(d);            /* this was the last one */
+            d->due_ns = d->measure_to_ns; /* an open loop may have further ones overdue */
         }
         return;
     }
@@ -171,12 +196,11 @@ static bool good_answer(struct capture_load *l, struct slice body)
         return false;
     }
     if (body.len == sizeof ok && body.ptr[body.len - 1] == '}') {
-        l->accepted += CAPTURE_BATCH; /* all new: no counts */
+        l->accepted += l->batch; /* all new: no counts */
         return true;
     }
     uint64_t accepted = said(body, "\"accepted\":");
-    if (accepted + said(body, "\"duplicates\":") != CAPTURE_BATCH ||
-        said(body, "\"rejected\":") != 0) {
+    if (accepted + said(body, "\"duplicates\":") != l->batch || said(body, "\"rejected\":") != 0) {
         return false;
     }
     l->accepted += accepted;
@@ -221,7 +245,7 @@ __attribute__((noreturn)) static void usage(void)
     fprintf(stderr, "usage: capture_load --port N --token TEXT --uuid random|v7 --prefilled N "
                     "--first EVENT [--host IPV4] [--conns N] [--gzip LEVEL|-1 for the default] "
                     "[--prepared N] [--rate EVENTS] [--seconds S] [--warmup S] [--expect TEXT] "
-                    "[--identify PERCENT] [--visitors N]\n");
+                    "[--identify PERCENT] [--visitors N] [--batch 1..50] [--browser]\n");
     exit(2);
 }
 
@@ -256,7 +280,7 @@ static bool take(int o, struct driver *d, struct capture_load *l)
         l->prepared_max = strtoull(optarg, NULL, 10);
         return true;
     case 'r':
-        d->rate = strtod(optarg, NULL) / CAPTURE_BATCH;
+        d->rate = strtod(optarg, NULL);
         return true;
     case 's':
         d->seconds = strtod(optarg, NULL);
@@ -270,6 +294,13 @@ static bool take(int o, struct driver *d, struct capture_load *l)
     case 'U':
         l->visitors = strtoull(optarg, NULL, 10);
         return l->visitors > 0 && l->visitors <= TRAFFIC_COUNT_MAX / 20;
+    case 'b':
+        l->batch = strtoull(optarg, NULL, 10);
+        return l->batch > 0 && l->batch <= CAPTURE_BATCH;
+    case 'B':
+        l->browser = true;
+        l->level = 6;
+        return true;
     case 'e':
         l->expect = optarg;
         return true;
@@ -288,7 +319,8 @@ static void parse(int argc, char **argv, struct driver *d, struct capture_load *
         {"prepared", required_argument, NULL, 'P'},  {"rate", required_argument, NULL, 'r'},
         {"seconds", required_argument, NULL, 's'},   {"warmup", required_argument, NULL, 'w'},
         {"expect", required_argument, NULL, 'e'},    {"identify", required_argument, NULL, 'i'},
-        {"visitors", required_argument, NULL, 'U'},  {NULL, 0, NULL, 0},
+        {"visitors", required_argument, NULL, 'U'},  {"batch", required_argument, NULL, 'b'},
+        {"browser", no_argument, NULL, 'B'},         {NULL, 0, NULL, 0},
     };
     for (int o = getopt_long(argc, argv, "", options, NULL); o != -1;
          o = getopt_long(argc, argv, "", options, NULL)) {
@@ -307,7 +339,7 @@ static void parse(int argc, char **argv, struct driver *d, struct capture_load *
 int main(int argc, char **argv)
 {
     static struct capture_load l = {
-        .level = -1, .prepared_max = 10000, .visitors = CAPTURE_VISITORS};
+        .level = -1, .batch = CAPTURE_BATCH, .prepared_max = 10000, .visitors = CAPTURE_VISITORS};
     static struct driver d = {.host = "127.0.0.1",
                               .conns = 64,
                               .seconds = 8,
@@ -316,7 +348,8 @@ int main(int argc, char **argv)
                               .consume = load_consume,
                               .protocol = &l};
     parse(argc, argv, &d, &l);
-    d.events_per_batch = CAPTURE_BATCH;
+    d.events_per_batch = l.batch;
+    d.rate /= (double)l.batch;
     l.traffic = capture_traffic(l.visitors, l.identify / 100);
     if (l.level < 0) {
         l.body = must_alloc((size_t)d.conns * BODY_MAX);
@@ -324,7 +357,7 @@ int main(int argc, char **argv)
         build_packed(&l, &d);
     }
     driver_run(&d);
-    uint64_t want = capture_distinct(&l.ids, l.ids.first + l.batch_next * CAPTURE_BATCH);
+    uint64_t want = capture_distinct(&l.ids, l.ids.first + l.batch_next * l.batch);
     if (l.expect == NULL && d.result.errors == 0 && l.accepted != want) {
         die("%" PRIu64 " events were new, %" PRIu64 " answered as accepted", want, l.accepted);
     }

@@ -36,12 +36,6 @@ BULK_INSERT = """INSERT INTO bench.bulk SETTINGS async_insert = 0, date_time_inp
 """
 
 
-def loop_seconds(server: Server) -> float:
-    """The event loop is the server's first thread."""
-    pid = server.process.pid
-    return int(pathlib.Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
-
-
 def wait_for_followers(server: Server) -> None:
     """The last sessions and the shrinking of the queue's file follow delivery, and belong to its cost."""
     def has_shrunk() -> bool:
@@ -61,14 +55,14 @@ def through_capture(build: pathlib.Path, server: Server) -> dict[str, float]:
     server.api("projects", {"id": "bench"})
     server.wait_until_idle()
     start, total, engine = time.monotonic(), server.cpu_seconds(), time.clock_gettime(server.engine_clock())
-    loop = loop_seconds(server)
+    loop = server.loop_seconds()
     server.capture(build, *TRAFFIC, "--conns=64")
     server.api("wait", {"timeout": 3600})
     seconds = time.monotonic() - start
     wait_for_followers(server)
     server.wait_until_idle()
     total, engine = server.cpu_seconds() - total, time.clock_gettime(server.engine_clock()) - engine
-    loop = loop_seconds(server) - loop
+    loop = server.loop_seconds() - loop
     server.check_count(EVENTS)
     stored = int(server.sql("SELECT sum(total_bytes) FROM system.tables WHERE database = 'tallyman' "
                             "AND engine LIKE '%MergeTree' AND name NOT LIKE 'person%'"))

@@ -22,7 +22,8 @@ from bench.peers.engine_server import Server, serve
 
 SMOKE = os.environ.get("SMOKE", "0") != "0"
 SECONDS = float(os.environ.get("SECONDS", 4 if SMOKE else 10))
-RATE = int(os.environ.get("RATE", 500 if SMOKE else 40_000))
+RATE = int(os.environ.get("RATE", 500 if SMOKE else 10_000))
+BATCH = int(os.environ.get("BATCH", 1))
 TRIALS = int(os.environ.get("TRIALS", 2 if SMOKE else 5))
 BACKLOG_SECONDS_MAX = 20  # a trial with a longer queue has failed, and ends early
 
@@ -52,6 +53,8 @@ def observe(server: Server, command: list[str], rate: int) -> Trial:
     depths, memory = [], 0
     with (concurrent.futures.ThreadPoolExecutor(1) as pool,
           subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as load):
+        server.wait_until("the load has prepared its requests",
+                          lambda: load.poll() is not None or server.api("status")["queue"]["pending"], pause=0.05)
         probes = pool.submit(probe_delays, server, load)
         while load.poll() is None:
             depths.append(server.api("status")["queue"]["pending"])
@@ -84,7 +87,11 @@ def run_trial(build: pathlib.Path, rate: int) -> Trial:
           serve(build, pathlib.Path(path) / "data", "--listen", f"127.0.0.1:{port}", "--query-time-ms", "10min",
                 "--queue-events-max", "1000000000", "--queue-bytes-max", "1024GiB") as server):
         token = server.api("projects", {"id": "bench"})["capture_token"]
-        return observe(server, [str(build / "bench/capture_load"), "--port", port, "--token", token, "--conns", "64",
+        shape = ["--conns", "64"]
+        if BATCH < 50:
+            shape = ["--conns", "256", "--browser", "--prepared", str(int(rate * SECONDS / BATCH) + 256)]
+        return observe(server, [str(build / "bench/capture_load"), "--port", port, "--token", token, *shape,
+                                "--batch", str(BATCH),
                                 "--uuid", os.environ.get("UUIDS", "v7"), "--rate", str(rate),
                                 "--seconds", str(SECONDS), "--warmup", "0"], rate)
 
