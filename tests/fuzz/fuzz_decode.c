@@ -12,6 +12,7 @@
 
 #include "base/ensure.h"
 #include "events/ingest/decode.h"
+#include "tests/lib/gzip_compare.h"
 #include "json/write.h"
 
 #define HEAD_BYTES 6
@@ -131,6 +132,16 @@ static void check_gzip(struct slice body)
     decoded_free(&got);
 }
 
+static void check_fitted_gzip(struct slice body)
+{
+    struct buf fitted = {0};
+    buf_put_slice(&fitted, body);
+    if (gzip_fit_trailer(&fitted)) {
+        (void)gzip_compare(buf_slice(&fitted), LIMIT);
+    }
+    buf_free(&fitted);
+}
+
 /* ---- there and back ---- */
 
 static void expect(struct decode_request how, struct slice want)
@@ -234,6 +245,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     (void)decode(how, &got);
     decoded_free(&got);
     check_gzip(rest);
+    check_fitted_gzip(rest);
     check_roundtrips(rest);
     return 0;
 }
