@@ -14,6 +14,13 @@
 #define SHARD_ROWS(list, table) \
     ROWS_ISOLATED_BY(SHARD_COLUMN, EXTERNAL_STRICT, list, "", "", table, "")
 
+/* Creating a view does not validate its strict branch, which is unused then. */
+// clang-format off
+static const char strict_probe[] =
+    "WITH (SELECT NOT " EXTERNAL_STRICT ") AS strict "
+    "SELECT " SHARD_COLUMN("n") " FROM (SELECT materialize(1) AS n)";
+// clang-format on
+
 /* The views that read a table directly. */
 static const struct view {
     const char *database, *name, *select;
@@ -37,6 +44,7 @@ static void put_replace(struct buf *sql, const struct view *view, const char *on
 
 void shard_indexes_put(struct buf *sql, const char *on_cluster)
 {
+    buf_printf(sql, "%s;\n", strict_probe);
     for (size_t i = 0; i < VIEW_COUNT; i++) {
         put_replace(sql, &views[i], on_cluster);
         buf_put_cstr(sql, ";\n");
@@ -56,24 +64,38 @@ static uint64_t find_outdated(struct script *s)
            "AND NOT multiSearchAny(as_select, ['" ELEMENT_NUMBER "', '." RETIRED_TABLE " '])");
 }
 
-void shard_indexes_enable(struct script *s)
+/* Sends s->sql. If ClickHouse refuses it, this returns false, but the script continues. */
+static bool send_optional(struct script *s)
 {
     static atomic_bool warned[SHARDS_MAX];
+    bool accepted = script_send(s);
+
+    if (!accepted && s->result.code > 0) {
+        if (!atomic_exchange(&warned[shard_index(s->target)], true)) {
+            log_line(LOG_WARN, "shards",
+                     "cannot replace the views, so queries may not use the shard's indexes: %s",
+                     s->result.text);
+        }
+        script_recover(s);
+    }
+    return accepted;
+}
+
+void shard_indexes_enable(struct script *s)
+{
     uint64_t outdated = find_outdated(s);
 
+    if (outdated == 0) {
+        return;
+    }
+    buf_put_cstr(&s->sql, strict_probe);
+    if (!send_optional(s)) {
+        return;
+    }
     for (size_t i = 0; i < VIEW_COUNT && !s->failed; i++) {
-        if ((outdated >> i & 1) == 0) {
-            continue;
-        }
-        put_replace(&s->sql, &views[i], "");
-        if (!script_send(s) && s->result.code > 0) {
-            if (!atomic_exchange(&warned[shard_index(s->target)], true)) {
-                log_line(
-                    LOG_WARN, "shards",
-                    "cannot replace the view %s, so queries may read all of the shard's rows: %s",
-                    views[i].name, s->result.text);
-            }
-            script_recover(s);
+        if ((outdated >> i & 1) != 0) {
+            put_replace(&s->sql, &views[i], "");
+            (void)send_optional(s);
         }
     }
 }
