@@ -1,8 +1,9 @@
-"""The costs of a small site that is three years old, against the same events in a tenth of the days.
+"""The costs of a small site that is years old.
 
-    [DAYS=1100] python3 -m bench.workloads.age BUILD
+    [STEPS='days backup idle'] [BASELINE=BIN] python3 -m bench.workloads.age BUILD
 
-The events are generated inside the engine, with one part for each day.
+The step `days` compares three years with the same events in a tenth of the days. They are generated inside the engine,
+with one part for each day. age_files.py has the other steps.
 """
 
 import contextlib
@@ -14,7 +15,9 @@ import subprocess
 import sys
 
 from bench.peers.engine_server import Server, data_directory, serve
+from bench.workloads import age_files
 
+ALL_STEPS = "days backup idle"
 DAYS = int(os.environ.get("DAYS", 1100 if os.environ.get("SMOKE", "0") == "0" else 40))
 EVENTS = 30 * DAYS
 KEPT_DAYS = 10
@@ -78,7 +81,7 @@ def measure(program: str, server: Server) -> dict[str, float]:
     return figures | {"parts_after_retention": parts, "inodes_after_retention": count_inodes(server)}
 
 
-def main(build: pathlib.Path) -> None:
+def compare_days(build: pathlib.Path) -> None:
     results = []
     for days in DAYS // 10, DAYS:
         with data_directory(build) as data:
@@ -89,6 +92,16 @@ def main(build: pathlib.Path) -> None:
     for name in young:
         print(f"{name}: days_{DAYS // 10}={young[name]:g} days_{DAYS}={old[name]:g}",
               f"ratio={old[name] / young[name]:.2f}")
+
+
+def main(build: pathlib.Path) -> None:
+    steps = os.environ.get("STEPS", ALL_STEPS).split()
+    if not steps or set(steps) - set(ALL_STEPS.split()):
+        sys.exit(f"STEPS takes some of: {ALL_STEPS}")
+    if "days" in steps:
+        compare_days(build)
+    if "backup" in steps or "idle" in steps:
+        age_files.run(build, steps)
 
 
 if __name__ == "__main__":
