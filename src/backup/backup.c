@@ -43,7 +43,6 @@
 #include "history/journal/mark.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
-#include "store/restore/copy.h"
 #include "store/store.h"
 #include "term/output.h"
 #include "term/pause.h"
@@ -94,6 +93,9 @@ static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err
     }
     if (r == 0 && !b->options.replace && is_history_cut(buf_slice(&answer.body))) {
         r = err_set(e, ERR_CORRUPT, "damage has cut off the history's end. " LOST_END_REMEDY);
+    } else if (r == 0 && is_history_cut(buf_slice(&answer.body))) {
+        output_error("backup",
+                     "the history is cut: a backup can hold only the events before the damage");
     }
     if (r == 0) {
         server_reserve_from_status(b->data, buf_slice(&answer.body));
@@ -130,20 +132,6 @@ static int find_server(struct backup *b, struct err *e)
     r = os_flock(b->data_fd, LOCK_SH | LOCK_NB);
     b->live = r == -EWOULDBLOCK;
     return r < 0 && !b->live ? err_os(e, r, "lock", path) : 0;
-}
-
-/* Pages that are still in the WAL may add to the size of the copy. */
-static int check_database_space(const struct backup *b, const char *name, struct err *e)
-{
-    static const char *const suffixes[] = {"", "-wal"};
-    char path[BACKUP_FULL_MAX];
-    struct os_stat st;
-    uint64_t bytes = 0;
-    for (size_t i = 0; i < sizeof suffixes / sizeof *suffixes; i++) {
-        (void)snprintf(path, sizeof path, "%s/%s%s", b->data, name, suffixes[i]);
-        bytes += os_stat(path, &st) == 0 ? st.size : 0;
-    }
-    return bytes > 0 ? backup_check_space(b, bytes, e) : 0;
 }
 
 /* ---- the journal ---- */
@@ -220,7 +208,7 @@ int backup_journal(struct backup *b, struct err *e)
     }
     if (r == 0) {
         /* The server's reserve is known now. A run that cannot fit ends before it hashes data. */
-        r = check_database_space(b, STORE_FILE, e);
+        r = backup_database_fits(b, STORE_FILE, b->options.staging, e);
         r = r != 0 ? r : copy_cut(b, &cut, e);
         cut_close(&cut);
     }
@@ -247,39 +235,6 @@ static int check_history_end(const struct backup *b, uint64_t marked, struct err
                    (unsigned long long)b->about.events, (unsigned long long)marked);
 }
 
-/* ---- databases ---- */
-
-static void on_pages(void *ctx, uint64_t done, uint64_t total)
-{
-    struct backup *b = ctx;
-    (void)done;
-    (void)total;
-    progress_update(&b->progress, b->moved);
-}
-
-int backup_database(struct backup *b, const char *name, struct err *e)
-{
-    char path[BACKUP_FULL_MAX];
-    struct backup_entry entry;
-    int r = check_database_space(b, name, e);
-    if (r == 0) {
-        r = backup_join(path, b->tree, name, e);
-    }
-    if (r == 0) {
-        r = store_copy(b->data, name, path, on_pages, b, e);
-    }
-    if (r == ERR_NOT_FOUND) {
-        return 0;
-    }
-    if (r == 0) {
-        r = backup_hash(b, name, &entry, e);
-    }
-    if (r == 0) {
-        backup_put(b, &entry, false);
-    }
-    return r;
-}
-
 /* ---- all of it ---- */
 
 static int copy_key(struct backup *b, struct err *e)
@@ -294,14 +249,9 @@ static int copy_key(struct backup *b, struct err *e)
     return r == ERR_NOT_FOUND ? 0 : r;
 }
 
-static int copy_stores(struct backup *b, struct err *e)
+static int copy_other_stores(struct backup *b, struct err *e)
 {
-    static int (*const stores[])(struct backup * b, struct err * e) = {backup_journal,
-                                                                       backup_artifacts};
-    int r = 0;
-    for (size_t i = 0; i < sizeof stores / sizeof *stores && r == 0; i++) {
-        r = stores[i](b, e);
-    }
+    int r = backup_artifacts(b, e);
     if (r == 0) {
         r = backup_database(b, STORE_FILE, e);
     }
@@ -371,10 +321,16 @@ int backup_run(struct backup *b, const char *data, const char *dir,
         r = backup_begin(b, dir, e);
     }
     if (r == 0) {
-        r = copy_stores(b, e);
+        r = backup_journal(b, e);
     }
-    if (r == 0 && options->quick && backup_extend_position(b)) {
-        history_continues = true;
+    if (r == 0 && options->staging) {
+        history_continues = backup_extend_position(b);
+        b->overwrites = backup_source_continues(b, history_continues);
+    }
+    if (r == 0) {
+        r = copy_other_stores(b, e);
+    }
+    if (r == 0 && options->quick && history_continues) {
         r = data_loss_check_database(b->tree, e);
     } else if (r == 0) {
         r = backup_prove(b->tree, &b->about, &b->last, &history_continues, e);
@@ -391,6 +347,9 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     }
     if (r == 0) {
         r = check_history_end(b, marked, e);
+    }
+    if (r == 0 && options->staging) {
+        r = backup_save_lineage(b, e);
     }
     if (r == 0) {
         timefmt_ms(b->about.made_at, os_clock_real_ms());

@@ -66,8 +66,10 @@ struct backup {
     struct buf directories; /* of the tree: paths with their NULs, to be synced */
     char *piece;            /* a mebibyte */
     struct progress progress;
-    bool named;     /* the list may name the new tree: it stays, whatever fails */
-    uint64_t moved; /* bytes, for progress */
+    bool overwrites; /* it takes over the databases of the previous staging copy */
+    bool refused;    /* by the lineage check */
+    bool named;      /* the list may name the new tree: it stays, whatever fails */
+    uint64_t moved;  /* bytes, for progress */
     uint64_t copied_files, copied_bytes, kept_files, kept_bytes;
     struct file_violations violations;
     bool engine_expected;    /* the server runs an engine, which may still be starting */
@@ -79,7 +81,7 @@ struct backup {
  * ERR_CORRUPT: the copy, or the last backup, is damaged (e->text). ERR_REFUSED: it would be without
  * the engine's data, and the last one, which it would replace, is with it; or it does not continue
  * the last one. ERR_CONNECT, ERR_IO, ERR_NO_SPACE, ERR_NO_MEMORY. After a failure the last backup
- * is as good as before. */
+ * is as good as before, except that a staging copy may have lost its databases. */
 int backup_run(struct backup *b, const char *data, const char *dir,
                const struct client_target *target, const struct backup_options *options,
                struct err *e) MUST_CHECK;
@@ -141,6 +143,9 @@ void backup_moved(struct backup *b, uint64_t bytes);
 /* ---- the stores, in the order of backup.c ---- */
 int backup_journal(struct backup *b, struct err *e) MUST_CHECK;
 int backup_database(struct backup *b, const char *name, struct err *e) MUST_CHECK;
+/* ERR_NO_SPACE unless its copy fits, if `overwrites` in the place of the previous one. */
+int backup_database_fits(const struct backup *b, const char *name, bool overwrites,
+                         struct err *e) MUST_CHECK;
 int backup_artifacts(struct backup *b, struct err *e) MUST_CHECK;
 int backup_engine(struct backup *b, struct err *e) MUST_CHECK;
 /* Of a data directory: a connection to its engine, and the lock on the engine's data, which lasts
@@ -185,8 +190,16 @@ bool backup_extend_position(struct backup *b);
 /* ---- backup_lineage.c ---- */
 /* ERR_REFUSED if the new tree has lost something that the previous backup holds. */
 int backup_check_lineage(struct backup *b, bool history_continues, struct err *e) MUST_CHECK;
-/* Whether that check reads this file of the previous tree. For all others it uses the list. */
-bool backup_lineage_reads(const char *path);
+/* The same check of the data directory itself, before a staging copy is overwritten. It is also
+ * false in doubt, and if that copy has no record. The finished copy is checked in either case. */
+bool backup_source_continues(struct backup *b, bool history_continues);
+/* Writes the record of a new staging copy. A database that has no schema yet gets none. */
+int backup_save_lineage(const struct backup *b, struct err *e) MUST_CHECK;
+/* Whether a run was refused since this staging copy was made. */
+bool backup_lineage_refused(const char *tree);
+/* Whether a file at the top of a staging copy must stay: the check reads it, or it is a database
+ * that the one in `data` does not continue. */
+bool backup_lineage_needs(const char *tree, const char *data, const char *name);
 
 /* ---- backup_verify.c: each returns ERR_CORRUPT for the first violation ---- */
 /* Verifies the files and contents of a backup (number 0: the latest) and fills *about. */

@@ -22,6 +22,9 @@
 
 #define PIECE_BYTES (1u << 20)
 #define DEPTH_MAX   32u
+#define RESERVED_HINT                                                                         \
+    ". Uploads in progress reserve space too, and so do files that wait for `tallyman sinks " \
+    "resume`"
 
 int backup_join(char out[BACKUP_FULL_MAX], const char *root, const char *path, struct err *e)
 {
@@ -48,8 +51,9 @@ int backup_check_space(const struct backup *b, uint64_t bytes, struct err *e)
     if (disk_reserve_check(b->tree, bytes, "the backup", &why) == 0) {
         return 0;
     }
-    return err_set(e, ERR_NO_SPACE, "%.200s. Free some space%s", why.text,
-                   b->options.staging ? "" : ", or back up to another disk");
+    return err_set(e, ERR_NO_SPACE, "%.160s. Free some space%s%s", why.text,
+                   b->options.staging ? "" : ", or back up to another disk",
+                   disk_reserve_files().bytes > 0 ? RESERVED_HINT : "");
 }
 
 void backup_moved(struct backup *b, uint64_t bytes)
@@ -79,7 +83,9 @@ static int run_through(struct backup *b, int fd, int to, uint64_t size, const ch
     sha256_start(&h);
     for (uint64_t at = 0; at < size;) {
         size_t n = size - at < PIECE_BYTES ? (size_t)(size - at) : PIECE_BYTES;
-        int64_t got = bulk_read(&reader, fd, b->piece, n, at);
+        /* Most files are small records, for which a prefetch only doubles the calls. */
+        int64_t got = size < BULK_PIECE_BYTES_MIN ? os_pread_full(fd, b->piece, n, at)
+                                                  : bulk_read(&reader, fd, b->piece, n, at);
         if (got < 0) {
             return err_os(e, (int)got, "read", path);
         }

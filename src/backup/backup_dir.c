@@ -9,7 +9,7 @@
  *   6 expired backups are removed (backup_set.c)                 parts of them: removed
  *
  * Files of the older tree are only read and given second names, so up to step 5 the last backup is
- * untouched. Answers: all errors. */
+ * untouched, except a staging copy's databases (backup_database.c). Answers: all errors. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -3,21 +3,32 @@
  *
  * The two finished copies are compared, so a running server cannot change the result. Only things
  * that normal operation never removes are checked. The signing key serves as the instance id: every
- * instance creates its own, and every backup includes it. */
+ * instance creates its own, and every backup includes it.
+ *
+ * A staging copy gives its databases to the next one, which overwrites them. So its tree has a
+ * record of what this check needs of tallyman.sqlite. The record is written after the check has
+ * passed, is committed with its tree, and never changes. The list does not name it. */
 #include <fnmatch.h>
 #include <string.h>
 
 #include "backup/backup.h"
+#include "backup/checked_file.h"
 #include "events/parts/inventory.h"
 #include "files/ledger/ledger.h"
 #include "files/package/given_up.h"
+#include "os/file.h"
 #include "store/restore/lineage.h"
 #include "store/store.h"
 #include "term/output.h"
 
+#define RECORD_FILE  "lineage"
+#define REFUSED_FILE "lineage-refused" /* in the tree that a later run did not continue */
+
 struct comparison {
     struct backup *b;
-    struct ledger ledger; /* of the new copy */
+    const char *newer;    /* the new copy, or the data directory */
+    struct ledger ledger; /* of that */
+    bool needs_record;
     bool had_projects;
     bool other_key;
     bool repaired; /* all lost events were recovered, perhaps into a new table */
@@ -34,22 +45,28 @@ static bool is_permanent(const char *path)
            fnmatch("engine/data/store/*/events_v2.sql", path, 0) == 0;
 }
 
-bool backup_lineage_reads(const char *path)
+/* Compares the database in `newer` with the record in `tree`. ERR_NOT_FOUND: it has no record. */
+static int compare_with_record(const char *tree, const char *newer, bool *used, struct err *e)
 {
-    return strcmp(path, STORE_FILE) == 0 || strcmp(path, REPAIRS_FILE) == 0;
+    char path[BACKUP_FULL_MAX];
+    struct buf record = {0};
+    int r = checked_file_load(tree, RECORD_FILE, &record, e);
+    r = r != 0 ? r : backup_join(path, newer, STORE_FILE, e);
+    r = r != 0 ? r : store_check_lineage(buf_slice(&record), path, used, e);
+    buf_free(&record);
+    return r;
 }
 
-static int compare_database(struct comparison *c, const struct backup_entry *entry, struct err *e)
+static int compare_with_copy(struct comparison *c, const struct backup_entry *entry, struct err *e)
 {
     char older[BACKUP_FULL_MAX];
     char newer[BACKUP_FULL_MAX];
+    struct buf record = {0};
     int r = backup_join(older, c->b->old_tree, STORE_FILE, e);
-    if (r == 0) {
-        r = backup_join(newer, c->b->tree, STORE_FILE, e);
-    }
-    if (r == 0) {
-        r = store_check_lineage(older, newer, &c->had_projects, e);
-    }
+    r = r != 0 ? r : backup_join(newer, c->newer, STORE_FILE, e);
+    r = r != 0 ? r : store_read_lineage(older, &record, e);
+    r = r != 0 ? r : store_check_lineage(buf_slice(&record), newer, &c->had_projects, e);
+    buf_free(&record);
     /* A damaged copy proves nothing, and must not prevent the backup that replaces it. */
     if (r != 0 && backup_verify_file(c->b->old_tree, entry, NULL) == ERR_CORRUPT) {
         output_error("backup", "%s is damaged and was not compared with the new copy", older);
@@ -59,13 +76,19 @@ static int compare_database(struct comparison *c, const struct backup_entry *ent
     return r;
 }
 
+static int compare_database(struct comparison *c, const struct backup_entry *entry, struct err *e)
+{
+    int r = compare_with_record(c->b->old_tree, c->newer, &c->had_projects, e);
+    return r == ERR_NOT_FOUND && !c->needs_record ? compare_with_copy(c, entry, e) : r;
+}
+
 /* 1 if the new copy has the file or its archived record, 0 if not, or an error. */
 static int is_kept(struct comparison *c, const struct backup_entry *entry, struct err *e)
 {
     char id[UPLOAD_ID_LEN + 1] = "";
-    int r = backup_exists(c->b->tree, entry->path, e);
+    int r = backup_exists(c->newer, entry->path, e);
     if (r == 1 && fnmatch("ledger/*", entry->path, 0) == 0) {
-        r = backup_verify_file(c->b->tree, entry, e); /* a restored instance reuses names */
+        r = backup_verify_file(c->newer, entry, e); /* a restored instance reuses names */
         return r == 0 ? 1 : r == ERR_CORRUPT ? 0 : r;
     }
     if (r != 0 || fnmatch("receipts/*", entry->path, 0) != 0) {
@@ -75,7 +98,7 @@ static int is_kept(struct comparison *c, const struct backup_entry *entry, struc
     memcpy(id, name, strnlen(name, UPLOAD_ID_LEN));
     /* A loss that this run has named does not displace the last intact backup. */
     struct slice named = buf_slice(&c->b->violations.text);
-    if (given_up_has(c->b->tree, id) ||
+    if (given_up_has(c->newer, id) ||
         (named.len > 0 && memmem(named.ptr, named.len, id, strlen(id)) != NULL)) {
         return 1;
     }
@@ -87,7 +110,7 @@ static int compare_entry(void *ctx, const struct backup_entry *entry, struct err
 {
     struct comparison *c = ctx;
     if (strcmp(entry->path, BACKUP_HEAD_KEY) == 0) {
-        int r = backup_verify_file(c->b->tree, entry, e);
+        int r = backup_verify_file(c->newer, entry, e);
         c->other_key = r == ERR_CORRUPT;
         return c->other_key ? 0 : r;
     }
@@ -108,16 +131,17 @@ static int compare_entry(void *ctx, const struct backup_entry *entry, struct err
 }
 
 /* The number of such repairs since the previous backup, or an error. */
-static int count_new_repairs(const struct backup *b, const char *word, struct err *e)
+static int count_new_repairs(const struct comparison *c, const char *word, struct err *e)
 {
-    int before = inventory_count_repairs(b->old_tree, word, e);
-    int now = before < 0 ? before : inventory_count_repairs(b->tree, word, e);
+    int before = inventory_count_repairs(c->b->old_tree, word, e);
+    int now = before < 0 ? before : inventory_count_repairs(c->newer, word, e);
     return now < 0 ? now : now > before ? now - before : 0;
 }
 
-static int compare(struct backup *b, bool history_continues, struct err *e)
+static int compare(struct backup *b, const char *newer, bool history_continues, struct err *e)
 {
-    struct comparison c = {.b = b, .ledger = {.data = b->tree}};
+    struct comparison c = {
+        .b = b, .newer = newer, .ledger = {.data = newer}, .needs_record = newer == b->data};
     struct backup_about last;
     if (!history_continues) {
         return b->about.events < b->last.events
@@ -126,11 +150,11 @@ static int compare(struct backup *b, bool history_continues, struct err *e)
                              (unsigned long long)b->last.events)
                    : err_set(e, ERR_REFUSED, "it has a different history");
     }
-    int r = count_new_repairs(b, REPAIR_ACCEPTED, e);
+    int r = count_new_repairs(&c, REPAIR_ACCEPTED, e);
     if (r > 0) {
         return err_set(e, ERR_REFUSED, "it has lost delivered events that the backup may hold");
     }
-    r = r < 0 ? r : count_new_repairs(b, REPAIR_RECOVERED, e);
+    r = r < 0 ? r : count_new_repairs(&c, REPAIR_RECOVERED, e);
     c.repaired = r > 0;
     r = r < 0 ? r : backup_each_entry(b->dir, 0, &last, compare_entry, &c, e);
     ledger_close(&c.ledger);
@@ -140,9 +164,22 @@ static int compare(struct backup *b, bool history_continues, struct err *e)
     return r;
 }
 
+bool backup_source_continues(struct backup *b, bool history_continues)
+{
+    return compare(b, b->data, history_continues, &(struct err){0}) == 0;
+}
+
+static void mark_refused(const char *tree)
+{
+    struct err e;
+    if (os_replace_in(tree, REFUSED_FILE, SLICE(""), &e) != 0) {
+        output_error("backup", "cannot record the refusal: %s", e.text);
+    }
+}
+
 int backup_check_lineage(struct backup *b, bool history_continues, struct err *e)
 {
-    int r = b->last.number == 0 ? 0 : compare(b, history_continues, e);
+    int r = b->last.number == 0 ? 0 : compare(b, b->tree, history_continues, e);
     if (b->options.replace) {
         if (r != 0 || b->options.staging) {
             backup_retain_replaced(b);
@@ -151,10 +188,43 @@ int backup_check_lineage(struct backup *b, bool history_continues, struct err *e
     }
     if (r == ERR_REFUSED) {
         struct err why = *e;
+        b->refused = true;
+        if (b->options.staging) {
+            mark_refused(b->old_tree);
+        }
         return err_set(e, r,
                        "the data directory does not continue backup %llu of %s: %.110s. The backup "
                        "is unchanged. Restore it, use another backup directory, or pass --replace",
                        (unsigned long long)b->last.number, b->last.made_at, why.text);
     }
     return r;
+}
+
+int backup_save_lineage(const struct backup *b, struct err *e)
+{
+    char path[BACKUP_FULL_MAX];
+    struct buf record = {0};
+    if (os_is_missing(b->tree, STORE_FILE)) {
+        return 0;
+    }
+    int r = backup_join(path, b->tree, STORE_FILE, e);
+    if (r == 0 && store_read_lineage(path, &record, &(struct err){0}) == 0) {
+        r = checked_file_save(b->tree, RECORD_FILE, buf_slice(&record), e);
+    }
+    buf_free(&record);
+    return r;
+}
+
+bool backup_lineage_refused(const char *tree)
+{
+    return !os_is_missing(tree, REFUSED_FILE);
+}
+
+bool backup_lineage_needs(const char *tree, const char *data, const char *name)
+{
+    bool used = false;
+    if (strcmp(name, STORE_FILE) == 0) {
+        return compare_with_record(tree, data, &used, &(struct err){0}) != 0;
+    }
+    return strcmp(name, RECORD_FILE) == 0 || strcmp(name, REPAIRS_FILE) == 0;
 }

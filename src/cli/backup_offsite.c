@@ -56,12 +56,14 @@ static void describe_faults(const struct offsite_result *r, char out[BACKUP_WARN
         {(r->faults & (FAULT_VANISHED | FAULT_DAMAGED)) != 0,
          "check its lifecycle rules and who can write to it"},
         {(r->faults & FAULT_UNDELETED) != 0,
-         "expired backups could not be deleted, so erased data stays in the bucket"}};
+         "expired backups could not be deleted, so erased data stays in the bucket"},
+        {r->list_half_full, "the list of files is over half of the size at which backups "
+                            "fail: " SNAPSHOT_LIST_REMEDY}};
     int n = 0;
 
     out[0] = '\0';
     for (size_t i = 0; i < sizeof faults / sizeof *faults; i++) {
-        if (faults[i].present) {
+        if (faults[i].present && n < BACKUP_WARNING_BYTES) {
             n += snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n, "%s%s", n > 0 ? "; " : "",
                           faults[i].text);
         }

@@ -212,7 +212,7 @@ int verb_backup(int argc, char **argv)
         .operands = "DIR|s3://BUCKET/PREFIX",
         .about = "Copies a data directory to DIR or a bucket and verifies it. The server may be "
                  "running.\n"
-                 "Later runs copy only what is new. They refuse a data directory that belongs to\n"
+                 "Later runs skip unchanged files. They refuse a data directory that belongs to\n"
                  "another instance or has lost data that the latest backup holds.\n"
                  "Exit code 3: the copy or the latest backup is damaged.\n"
                  "Exit code 4: the backup is incomplete: it leaves out damaged files or the "

@@ -111,6 +111,7 @@ struct snapshot {
     uint64_t keep_days;
     struct buf text;            /* the whole object */
     struct slice list;          /* its backup.json */
+    struct backup_about about;  /* from that list */
     uint8_t digest[SHA256_LEN]; /* of `text` */
 };
 
@@ -120,6 +121,9 @@ struct snapshot_numbers {
 };
 
 int snapshot_list(struct bucket *b, struct snapshot_numbers *out, struct err *e) MUST_CHECK;
+/* The largest backup.json that snapshot_build accepts. */
+size_t snapshot_list_max(void);
+#define SNAPSHOT_LIST_REMEDY "archive file records in the ledger (docs/guides/ledger.md)"
 /* Fills the text, list and digest from the other fields and the file backup.json. */
 int snapshot_build(struct snapshot *s, const char *list_path, struct err *e) MUST_CHECK;
 /* Fills the other fields from the number and the text. ERR_CORRUPT, ERR_UNSUPPORTED. */

@@ -15,11 +15,13 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
+#include "backup/server_reserve.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "store/disk_reserve.h"
 #include "store/paused.h"
 
-#define COPY_DIR          "copy"
 #define DEFAULT_KEEP_DAYS 7
 
 struct run {
@@ -28,7 +30,8 @@ struct run {
     struct offsite_result *out;
     struct bucket *bucket;
     struct offsite_state state;
-    struct snapshot snapshot; /* the new one */
+    struct snapshot snapshot;     /* the new one */
+    uint8_t previous[SHA256_LEN]; /* the digest of the one before it */
     struct name_set used, expected;
     struct backup copy;
     char copy_dir[BACKUP_FULL_MAX];
@@ -50,7 +53,7 @@ static int open_state(struct run *run, struct err *e)
     }
     r = r < 0 ? err_os(e, r, "lock", run->state.dir)
               : offsite_state_open(&run->state, run->data, run->bucket, e);
-    return r != 0 ? r : backup_join(run->copy_dir, run->state.dir, COPY_DIR, e);
+    return r != 0 ? r : backup_join(run->copy_dir, run->data, OFFSITE_COPY_DIR, e);
 }
 
 static int refuse(const struct run *run, const struct snapshot *latest, int r, struct err *e)
@@ -137,6 +140,7 @@ static int follow_latest(struct run *run, struct err *e)
                                                    : r == 0                 ? latest.keep_days
                                                                             : DEFAULT_KEEP_DAYS};
     if (claim != CLAIM_NONE) {
+        memcpy(run->previous, latest.digest, SHA256_LEN);
         memcpy(state->last, latest.digest, SHA256_LEN);
         r = claim == CLAIM_RESTORED && !options->replace ? check_resumed(run, e) : 0;
     } else if (r == 0 || r == ERR_CORRUPT) {
@@ -232,9 +236,10 @@ static void prune(struct run *run)
     struct offsite_result *out = run->out;
     struct err ignored; /* the saved state is valid too */
 
-    out->prune_error.code =
-        out->full ? offsite_prune(run->bucket, &run->snapshot, &run->used, &out->prune_error)
-                  : offsite_expire(run->bucket, &run->snapshot, &out->prune_error);
+    out->prune_error.code = out->full ? offsite_prune(run->bucket, &run->state, &run->snapshot,
+                                                      &run->used, &out->prune_error)
+                                      : offsite_expire(run->bucket, &run->state, &run->snapshot,
+                                                       run->previous, &out->prune_error);
     run->state.faults |= out->prune_error.code != 0 ? FAULT_UNDELETED : 0;
     out->faults = run->state.faults;
     for (unsigned i = 0; i < BUCKET_CLIENTS; i++) {
@@ -274,16 +279,17 @@ static int back_up(struct run *run, const struct client_target *server, struct e
     out->about = run->copy.about;
     out->about.number = run->snapshot.number;
     out->keep_days = run->snapshot.keep_days;
+    out->list_half_full = run->snapshot.list.len > snapshot_list_max() / 2;
     out->sent_objects = run->bucket->sent_objects;
     out->sent_bytes = run->bucket->sent_bytes;
     out->repaired_objects = run->bucket->repaired_objects;
     return 0;
 }
 
-/* Sets *freed_space if the attempt failed for lack of space and has freed some. */
+/* Sets *refused if it failed the lineage check. */
 static int attempt(const struct offsite_target *to, const char *data,
                    const struct client_target *server, const struct offsite_options *options,
-                   struct offsite_result *out, bool *freed_space, struct err *e)
+                   struct offsite_result *out, bool *refused, struct err *e)
 {
     struct os_stat st;
 
@@ -303,9 +309,7 @@ static int attempt(const struct offsite_target *to, const char *data,
     int r = restore_check(data, e);
     r = r != 0 ? r : bucket_open(&run->bucket, to, e);
     r = r != 0 ? r : back_up(run, server, e);
-    if (r == ERR_NO_SPACE && run->copy_dir[0] != '\0') { /* the path is set under the lock */
-        *freed_space = offsite_release_copy(run->copy_dir);
-    }
+    *refused = run->copy.refused;
     if (run->lock >= 0) {
         (void)os_close(run->lock);
     }
@@ -317,12 +321,27 @@ static int attempt(const struct offsite_target *to, const char *data,
     return r;
 }
 
+/* A run that cannot reach the bucket ends before it has asked for the server's reserve. */
+static bool is_space_short(const char *data, const struct client_target *server)
+{
+    if (!server_reserve_request(data, server)) {
+        disk_reserve_attach(data, 0);
+    }
+    return disk_reserve_below_bulk_floor();
+}
+
 int offsite_backup(const struct offsite_target *to, const char *data,
                    const struct client_target *server, const struct offsite_options *options,
                    struct offsite_result *out, struct err *e)
 {
-    bool freed_space = false;
-    int r = attempt(to, data, server, options, out, &freed_space, e);
+    bool refused = false;
+    int r = attempt(to, data, server, options, out, &refused, e);
 
-    return freed_space ? attempt(to, data, server, options, out, &freed_space, e) : r;
+    /* After a refusal or damage, the copy may be the best that is left. */
+    if (r == 0 || r == ERR_LOCKED || r == ERR_CORRUPT || refused ||
+        os_is_missing(data, OFFSITE_COPY_DIR)) {
+        return r;
+    }
+    bool freed = (r == ERR_NO_SPACE || is_space_short(data, server)) && offsite_release_copy(data);
+    return freed && r == ERR_NO_SPACE ? attempt(to, data, server, options, out, &refused, e) : r;
 }

@@ -10,7 +10,8 @@
 #include "backup/backup.h"
 #include "backup/offsite/bucket.h"
 
-#define OFFSITE_DIR "offsite"
+#define OFFSITE_DIR      "offsite"
+#define OFFSITE_COPY_DIR OFFSITE_DIR "/copy"
 
 struct offsite_options {
     uint64_t verify_every_s; /* between full runs */
@@ -28,6 +29,7 @@ struct offsite_result {
     uint64_t sent_objects, sent_bytes, repaired_objects;
     uint64_t faults; /* found since the last full run began */
     bool full, versioned;
+    bool list_half_full;    /* of snapshot_list_max */
     struct err prune_error; /* the backup is committed regardless */
 };
 
@@ -62,7 +64,7 @@ void offsite_fetch_sweep(const char *data);
 #define STATE_NAME_BYTES 48
 struct offsite_state {
     char dir[BACKUP_FULL_MAX];
-    char file[STATE_NAME_BYTES], names_file[STATE_NAME_BYTES];
+    char file[STATE_NAME_BYTES], names_file[STATE_NAME_BYTES], recent_file[STATE_NAME_BYTES];
     /* Digests of the snapshot that it last wrote or was restored from, and of one that it was about
      * to write. The bucket's latest must be one of them. */
     uint8_t last[SHA256_LEN], next[SHA256_LEN];
@@ -83,8 +85,9 @@ enum state_claim { CLAIM_NONE, CLAIM_RESTORED, CLAIM_WROTE };
 enum state_claim offsite_state_claim(struct offsite_state *s, const uint8_t digest[SHA256_LEN]);
 
 /* ---- release.c ---- */
-/* Removes the data of the local copy, and returns whether it had any. Needs the run's lock. */
-bool offsite_release_copy(const char *copy_dir);
+/* Removes the data of the local copy, unless a run holds the lock or was refused. Returns whether
+ * it removed any. */
+bool offsite_release_copy(const char *data);
 
 /* ---- health.c ---- */
 /* Adds to *faults, and sets state->read_all after damage. `latest` may be NULL. */
@@ -108,11 +111,14 @@ struct offsite_upload {
 int offsite_upload(const struct offsite_upload *u, struct slice list, struct err *e) MUST_CHECK;
 
 /* ---- prune.c ---- */
-/* Deletes the snapshot, if any, that `latest` has pushed out of the most recent ones. */
-int offsite_expire(struct bucket *b, const struct snapshot *latest, struct err *e) MUST_CHECK;
-/* Deletes all expired snapshots, then the objects that no other uses. `used` has those of `latest`,
- * and receives the rest. */
-int offsite_prune(struct bucket *b, const struct snapshot *latest, struct name_set *used,
-                  struct err *e) MUST_CHECK;
+/* Deletes the snapshot, if any, that `latest` has pushed out of the most recent ones. It downloads
+ * none, and uses the local summaries if they were saved after the snapshot `previous`. */
+int offsite_expire(struct bucket *b, const struct offsite_state *state,
+                   const struct snapshot *latest, const uint8_t previous[SHA256_LEN],
+                   struct err *e) MUST_CHECK;
+/* Deletes all expired snapshots, then the objects that no other uses, and renews the summaries.
+ * `used` has the objects of `latest`, and receives the rest. */
+int offsite_prune(struct bucket *b, const struct offsite_state *state,
+                  const struct snapshot *latest, struct name_set *used, struct err *e) MUST_CHECK;
 
 #endif

@@ -14,6 +14,7 @@
 #define DIGITS       10
 #define SNAPSHOT_MAX (1u << 30) /* about six million files */
 #define HEADER_MAX   256
+#define LIST_MAX     (SNAPSHOT_MAX - HEADER_MAX)
 #define FORMAT       "{\"format\":\"tallyman/offsite\",\"version\":"
 
 static const char *path_of(uint64_t number, char out[OBJECT_PATH_BYTES])
@@ -65,12 +66,25 @@ static struct slice header_of(const struct snapshot *s, char out[HEADER_MAX])
     return slice_of(out, (size_t)n);
 }
 
+size_t snapshot_list_max(void)
+{
+    const char *for_tests = getenv("TALLYMAN_BACKUP_LIST_BYTES");
+    size_t bytes = for_tests != NULL ? strtoull(for_tests, NULL, 10) : 0;
+
+    return bytes > 0 && bytes < LIST_MAX ? bytes : LIST_MAX;
+}
+
 int snapshot_build(struct snapshot *s, const char *list_path, struct err *e)
 {
     char header[HEADER_MAX];
 
     buf_put_slice(&s->text, header_of(s, header));
-    int r = text_file_load(list_path, SNAPSHOT_MAX - HEADER_MAX, &s->text, e);
+    int r = text_file_load(list_path, snapshot_list_max(), &s->text, e);
+    if (r == ERR_BODY_TOO_LARGE) {
+        return err_set(e, r,
+                       "the list of files is over its limit of %zu bytes: " SNAPSHOT_LIST_REMEDY,
+                       snapshot_list_max());
+    }
     return r != 0 ? r : snapshot_parse(s, e);
 }
 
@@ -79,7 +93,6 @@ int snapshot_parse(struct snapshot *s, struct err *e)
     struct slice text = buf_slice(&s->text);
     struct slice start = slice_of(text.ptr, text.len < HEADER_MAX ? text.len : HEADER_MAX);
     char expected[HEADER_MAX], path[OBJECT_PATH_BYTES];
-    struct backup_about about;
 
     if (!slice_starts(text, SLICE(FORMAT))) {
         return err_set(e, ERR_CORRUPT, "the object %s is damaged", path_of(s->number, path));
@@ -97,7 +110,7 @@ int snapshot_parse(struct snapshot *s, struct err *e)
     }
     s->list = slice_from(text, header.len);
     sha256_once(text, s->digest);
-    return backup_each_listed(s->list, &about, NULL, NULL, e);
+    return backup_each_listed(s->list, &s->about, NULL, NULL, e);
 }
 
 static int find_latest(struct bucket *b, uint64_t *number, struct err *e)

@@ -24,6 +24,8 @@ static void name_files(struct offsite_state *s, const struct bucket *b)
     hex_encode(endpoint, digest, sizeof digest);
     (void)snprintf(s->file, sizeof s->file, "remote-%.16s-%.16s.json", hex, endpoint);
     (void)snprintf(s->names_file, sizeof s->names_file, "remote-%.16s-%.16s.names", hex, endpoint);
+    (void)snprintf(s->recent_file, sizeof s->recent_file, "remote-%.16s-%.16s.recent", hex,
+                   endpoint);
 }
 
 static bool get_digest(struct slice object, const char *name, uint8_t out[SHA256_LEN])

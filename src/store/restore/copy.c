@@ -5,7 +5,7 @@
  * transaction spans the whole copy: SQLite's backup would otherwise begin anew after every commit
  * of the server's, for ever under load. While it lasts the server's log cannot begin anew, so the
  * copy is written without a sync and with no journal on the disk, and synced afterwards: what it
- * holds up is bounded by reading the database once.
+ * holds up is bounded by reading the database and its previous copy once.
  *
  * A server that starts during the copy cannot see a reader with an index in memory, and may
  * overwrite pages that are still to be read. Such a copy counts only if the files did not change.
@@ -18,19 +18,15 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/ensure.h"
 #include "os/bulk.h"
 #include "os/os.h"
 #include "store/db.h"
+#include "store/restore/copy_file.h"
 #include "store/verify/verify_internal.h"
 
 #define PATIENCE_NS UINT64_C(10000000000)
 #define PAUSE_MS    20
 #define STEP_PAGES  1024
-#define COPY_MODE   0600u
-#define COPY_KIB    2048
-#define COPY_PRAGMAS \
-    "PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA locking_mode=EXCLUSIVE"
 
 struct copying {
     struct sqlite3 *from, *into;
@@ -66,18 +62,6 @@ static int copy_pages(struct copying *c)
     return store_err(c->e, c->into, "copy the database");
 }
 
-/* No other process uses the copy, so it takes no locks, which an SMB share would refuse. */
-static int open_copy(struct copying *c, const char *to)
-{
-    char uri[VERIFY_PATH_MAX];
-    int r = verify_make_uri(to, "the copy", "?nolock=1", uri, sizeof uri, c->e);
-
-    if (r == 0) {
-        r = db_open(uri, SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI, COPY_KIB, &c->into, c->e);
-    }
-    return r != 0 ? r : db_exec(c->into, COPY_PRAGMAS, c->e);
-}
-
 /* A view, then its pages. 1 (VERIFY_AGAIN): somebody came or went, look anew. */
 static int copy_view(struct copying *c, const char *to)
 {
@@ -85,28 +69,15 @@ static int copy_view(struct copying *c, const char *to)
         SQLITE_OK) {
         return verify_unreadable(c->from, "read the database", c->e);
     }
-    int r = open_copy(c, to);
-    return r == 0 ? copy_pages(c) : r;
-}
-
-/* An empty file that SQLite then finds: with our mode, and never an older one. */
-static int make_file(const char *to, struct err *e)
-{
-    int fd = os_open(to, O_RDWR | O_CREAT | O_EXCL, COPY_MODE);
-    if (fd < 0) {
-        return err_os(e, fd, "make", to);
-    }
-    int r = os_close(fd);
-    return r < 0 ? err_os(e, r, "make", to) : 0;
+    int r = copy_file_open(to, &c->into, c->e);
+    r = r != 0 ? r : copy_pages(c);
+    return copy_file_close(c->into, r, c->e);
 }
 
 static int copy_once(struct copying *c, const char *path, const char *name, const char *to)
 {
     struct verify_signature before;
     int r = verify_sign(path, &before, c->e);
-    if (r == 0) {
-        r = make_file(to, c->e);
-    }
     if (r != 0) {
         return r;
     }
@@ -115,8 +86,6 @@ static int copy_once(struct copying *c, const char *path, const char *name, cons
         r = copy_view(c, to);
     }
     bool shared_index = c->from != NULL && verify_vfs_live(c->from);
-    int closed = sqlite3_close(c->into);
-    ensure(closed == SQLITE_OK);
     (void)sqlite3_close(c->from);
     c->into = NULL;
     c->from = NULL;
@@ -168,10 +137,6 @@ int store_copy(const char *data, const char *name, const char *to, store_copy_pr
                            "%s is in use and could not be read; if the server keeps restarting, "
                            "stop it or wait until it stays up, then try again",
                            name);
-        }
-        r = os_unlink(to);
-        if (r < 0) {
-            return err_os(e, r, "remove", to);
         }
         (void)sqlite3_sleep(PAUSE_MS);
     }

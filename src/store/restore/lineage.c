@@ -3,30 +3,61 @@
  * queries must work on every released schema, because the older copy is not migrated. */
 #include "store/restore/lineage.h"
 
-#include "store/db.h"
+#include "store/sql.h"
 #include "store/verify/verify_internal.h"
 
-#define FROM_PROJECTS    " FROM projects p LEFT JOIN project_counters c ON c.project = p.id"
-#define PROJECTS_CREATED "SELECT seq FROM sqlite_sequence WHERE name = 'projects'"
+#define FROM_PROJECTS " FROM projects p LEFT JOIN project_counters c ON c.project = p.id"
 
-static int compare_counters(struct sqlite3 *older, struct sqlite3 *newer, struct err *e)
+/* A record is stored. Its first row has the counters, and each further one a project's ID, time of
+ * creation and number of accepted events. */
+#define ROW_VALUES 3
+#define ROW_BYTES  (ROW_VALUES * sizeof(int64_t))
+
+static const struct {
+    const char *what, *sql;
+} counters[ROW_VALUES] = {
+    {"projects", "SELECT seq FROM sqlite_sequence WHERE name = 'projects'"},
+    {"keys", "SELECT seq FROM sqlite_sequence WHERE name = 'keys'"},
+    {"captured events", "SELECT value - 1 FROM meta WHERE name = 'next_event_id'"},
+};
+
+static int append_project(void *record, struct sqlite3_stmt *row, struct err *e)
 {
-    static const struct {
-        const char *what, *sql;
-    } counters[] = {
-        {"projects", PROJECTS_CREATED},
-        {"keys", "SELECT seq FROM sqlite_sequence WHERE name = 'keys'"},
-        {"captured events", "SELECT value - 1 FROM meta WHERE name = 'next_event_id'"},
-    };
+    (void)e;
+    for (int i = 0; i < ROW_VALUES; i++) {
+        int64_t value = sqlite3_column_int64(row, i);
+        buf_put(record, &value, sizeof value);
+    }
+    return 0;
+}
+
+int store_read_lineage(const char *path, struct buf *record, struct err *e)
+{
+    struct sqlite3 *db = NULL;
+    int r = verify_open_read_only(path, STORE_FILE, &db, e);
+    for (int i = 0; r == 0 && i < ROW_VALUES; i++) {
+        int64_t value = 0;
+        r = db_number(db, counters[i].sql, 0, &value, e);
+        buf_put(record, &value, sizeof value);
+    }
+    if (r == 0) {
+        r = sql_each(db, "SELECT p.id, p.created_ms, c.receipts" FROM_PROJECTS, NULL,
+                     append_project, record, e);
+    }
+    if (r == 0 && record->failed) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for the list of projects");
+    }
+    (void)sqlite3_close(db);
+    return r == VERIFY_AGAIN ? ERR_IO : r;
+}
+
+static int compare_counters(const int64_t before[ROW_VALUES], struct sqlite3 *newer, struct err *e)
+{
     int r = 0;
-    for (size_t i = 0; r == 0 && i < sizeof counters / sizeof *counters; i++) {
-        int64_t before = 0;
+    for (int i = 0; r == 0 && i < ROW_VALUES; i++) {
         int64_t now = 0;
-        r = db_number(older, counters[i].sql, 0, &before, e);
-        if (r == 0) {
-            r = db_number(newer, counters[i].sql, 0, &now, e);
-        }
-        if (r == 0 && now < before) {
+        r = db_number(newer, counters[i].sql, 0, &now, e);
+        if (r == 0 && now < before[i]) {
             r = err_set(e, ERR_REFUSED, STORE_FILE " lacks %s", counters[i].what);
         }
     }
@@ -35,25 +66,19 @@ static int compare_counters(struct sqlite3 *older, struct sqlite3 *newer, struct
 
 /* A restore can raise next_event_id, so each project's count of accepted events is compared too.
  * A project without a valid key is exempt, because it may be in the middle of its deletion. */
-static int compare_projects(struct sqlite3 *older, struct sqlite3 *newer, struct err *e)
+static int compare_projects(struct slice rows, struct sqlite3 *newer, struct err *e)
 {
-    struct sqlite3_stmt *list = NULL;
     struct sqlite3_stmt *conflict = NULL;
-    int r = db_prepare(older, "SELECT p.id, p.created_ms, c.receipts" FROM_PROJECTS, &list, e);
-    if (r == 0) {
-        r = db_prepare(newer,
+    int r = db_prepare(newer,
                        "SELECT p.created_ms <> ?2" FROM_PROJECTS
                        " WHERE p.id = ?1 AND (p.created_ms <> ?2 OR (c.receipts < ?3 AND"
                        " EXISTS(SELECT 1 FROM keys WHERE project = ?1 AND revoked_ms IS NULL)))",
                        &conflict, e);
-    }
-    while (r == 0) {
-        r = db_step(list, "read the projects", e);
-        if (r != 1) {
-            break;
-        }
-        for (int i = 0; i < 3; i++) {
-            db_bind_int(conflict, i + 1, sqlite3_column_int64(list, i));
+    for (size_t at = 0; r == 0 && at < rows.len; at += ROW_BYTES) {
+        int64_t project[ROW_VALUES];
+        memcpy(project, rows.ptr + at, ROW_BYTES);
+        for (int i = 0; i < ROW_VALUES; i++) {
+            db_bind_int(conflict, i + 1, project[i]);
         }
         r = db_step(conflict, "read the projects", e);
     }
@@ -62,31 +87,22 @@ static int compare_projects(struct sqlite3 *older, struct sqlite3 *newer, struct
         r = err_set(e, ERR_REFUSED, STORE_FILE " %s",
                     other ? "has different projects" : "lacks captured events");
     }
-    (void)sqlite3_finalize(list);
     (void)sqlite3_finalize(conflict);
     return r;
 }
 
-int store_check_lineage(const char *older, const char *newer, bool *used, struct err *e)
+int store_check_lineage(struct slice record, const char *path, bool *used, struct err *e)
 {
-    struct sqlite3 *old_db = NULL;
-    struct sqlite3 *new_db = NULL;
-    int64_t projects = 0;
-    int r = verify_open_read_only(older, STORE_FILE, &old_db, e);
-    if (r == 0) {
-        r = verify_open_read_only(newer, STORE_FILE, &new_db, e);
+    struct sqlite3 *db = NULL;
+    int64_t before[ROW_VALUES];
+    if (record.len == 0 || record.len % ROW_BYTES != 0) {
+        return err_set(e, ERR_CORRUPT, "the record of the last " STORE_FILE " is damaged");
     }
-    if (r == 0) {
-        r = db_number(old_db, PROJECTS_CREATED, 0, &projects, e);
-    }
-    if (r == 0) {
-        *used = projects > 0;
-        r = compare_counters(old_db, new_db, e);
-    }
-    if (r == 0) {
-        r = compare_projects(old_db, new_db, e);
-    }
-    (void)sqlite3_close(old_db);
-    (void)sqlite3_close(new_db);
+    memcpy(before, record.ptr, ROW_BYTES);
+    *used = before[0] > 0;
+    int r = verify_open_read_only(path, STORE_FILE, &db, e);
+    r = r != 0 ? r : compare_counters(before, db, e);
+    r = r != 0 ? r : compare_projects(slice_from(record, ROW_BYTES), db, e);
+    (void)sqlite3_close(db);
     return r == VERIFY_AGAIN ? ERR_IO : r;
 }

@@ -102,6 +102,8 @@ def test_the_events_before_a_cut_do_not_pass_for_the_whole_history(make_server, 
     assert followed.stdout.count("\n") == 5 and "damaged" in followed.stderr
     assert "replace only the damaged lines" in server.cli("status", check=1).stderr
     assert "cut off" in server.cli("backup", str(workdir / "backup"), check=3).stderr
+    code = 0 if path.name == "tail.ndjson" else 3  # a damaged closed generation fails the verification
+    assert "history is cut" in server.cli("backup", str(workdir / "rest"), "--replace", check=code).stderr
 
     server.stop()
     path.write_bytes(b"".join(lines))

@@ -467,7 +467,7 @@ def test_L53_a_killed_backup_leaves_the_last_one_and_is_taken_up_again(filled, w
 
 @pytest.mark.integration
 @pytest.mark.parametrize("inject, words", [
-    ("pwrite64:error=ENOSPC:when=1+", "No space left"), ("pwrite64:error=ENOSPC:when=3+", "disk is full"), ("fsync:error=EIO:when=3", "Input/output error"),
+    ("pwrite64:error=ENOSPC:when=1+", "No space left"), ("pwrite64:error=ENOSPC:when=3+", "sqlite: No space left"), ("fsync:error=EIO:when=3", "Input/output error"),
     ("rename:error=EROFS:when=1", "Read-only file system"), ("mkdir:error=EACCES:when=2", "Permission denied"),
     ("pread64:error=EIO:when=20+", "")])
 def test_a_failing_disk_is_told_and_the_last_backup_stays(filled, workdir, inject, words):

@@ -5,6 +5,7 @@ import json
 import os
 import random
 import shutil
+import struct
 import subprocess
 import threading
 import time
@@ -291,13 +292,18 @@ def test_a_store_without_conditional_writes_and_a_session_token(server, remote, 
     assert tokens == {"c"}
 
 
-def backdate(remote, number, days):
+def backdate(remote, data, number, days):
+    """In the bucket and in the local summaries."""
     key = f"site/one/backups/{number:010}"
     text = subprocess.run(["zstd", "-d"], input=remote.bucket.get(key), capture_output=True, check=True).stdout
     line, rest = text.split(b"\n", 1)
     header = json.loads(line)
     del header["crc32"]
+    summary = struct.pack("QQ", number, header["started_ms"])
     header["started_ms"] = (header["started_ms"] // DAY_MS - days) * DAY_MS + number
+    path, = data.glob("offsite/*.recent")
+    summaries = path.read_bytes()[:-32].replace(summary, struct.pack("QQ", number, header["started_ms"]))
+    path.write_bytes(summaries + hashlib.sha256(summaries).digest())
     start = json.dumps(header, separators=(",", ":")).encode()[:-1]
     text = start + b',"crc32":%d}\n' % zlib.crc32(start) + rest
     command = ["zstd", f"--stream-size={len(text)}"]
@@ -312,7 +318,7 @@ def test_retention_keeps_recent_daily_and_verified_backups_whole(server, remote)
         remote.backup(server.data, *(["--keep-days", 20] if number == 1 else []))
         if number == 6:
             for older, days in {1: 40, 2: 30, 3: 10, 4: 10, 5: 2}.items():
-                backdate(remote, older, days)
+                backdate(remote, server.data, older, days)
     assert remote.numbers()[:3] == [1, 4, 5]  # 1 is the last one that was verified in full
     before = set(remote.keys("files/"))
     report = remote.backup(server.data, "--verify-every", 0)

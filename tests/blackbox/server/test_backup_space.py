@@ -1,10 +1,12 @@
 """A backup to a bucket that lacks space frees what its local copy holds, and keeps its checks."""
 import contextlib
+import fcntl
 import os
 import sqlite3
 
 import pytest
 from conftest import tallyman
+from mutation_client import edit_database
 from test_backup_offsite import append, remote  # noqa: F401 (a fixture)
 from test_disk_reserve import free_bytes, problems
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
@@ -87,6 +89,68 @@ def test_a_directory_that_lost_data_is_still_refused(start, remote):  # noqa: F8
     assert "has different projects" in remote.fails(data)
     assert remote.numbers() == [1]
     site.server.start()
+
+
+def fail_for_keys(site, bucket):
+    keys = bucket.credentials.read_text()
+    bucket.credentials.write_text("expired\nkeys\n")
+    message = bucket.fails(site.server.data)
+    bucket.credentials.write_text(keys)
+    return message
+
+
+@pytest.mark.costly
+def test_a_failing_bucket_frees_deleted_files_but_not_lost_ones(start, remote):  # noqa: F811
+    site = start()
+    data, deleted, lost = site.server.data, site.upload(), site.upload()
+    remote.backup(data)
+    tree, = data.glob("offsite/copy/tree-*")
+    site.cli("artifact", "delete", deleted, "--yes", "--unverified", "--wait")
+    (data / "uploads" / lost).unlink()
+    fail_for_keys(site, remote)
+    assert (tree / "uploads" / deleted).exists()  # space is not short yet
+
+    site.leave(-MIB)
+    wait_for(lambda: "disk_full" in problems(site.server))
+    remote.credentials.unlink()  # such a run fails before it takes the lock
+    lock = os.open(data / "offsite", os.O_RDONLY)
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    remote.fails(data)
+    os.close(lock)
+    assert (tree / "uploads" / deleted).exists()
+
+    remote.credentials.touch(0o600)
+    for _ in range(2):
+        fail_for_keys(site, remote)
+        assert {path.name for path in tree.rglob("*")} == {"lineage", "uploads", lost}
+    assert (tree / "uploads" / lost).read_bytes() == CONTENT
+    wait_for(lambda: "disk_full" not in problems(site.server))
+    site.assert_captures()
+
+
+@pytest.mark.costly
+def test_nothing_is_freed_after_a_refusal(start, remote):  # noqa: F811
+    site = start()
+    data = site.server.data
+    site.upload()
+    remote.backup(data)
+    (data / "engine-repairs").write_text("2026-03-01T00:00:00.000Z accepted\n")
+    assert "does not continue" in remote.fails(data)
+    before = set(data.glob("offsite/copy/**/*"))
+    note = data / "reserve/files"
+    wait_for(lambda: note.exists() and note.read_text().split()[:1] == [str(len(CONTENT))])
+    site.leave(MARGIN - 3 * MIB)
+    message = remote.fails(data)
+    assert "Uploads in progress" in message and "`tallyman sinks resume`" in message
+    assert "cannot free" in message and "cannot free" in fail_for_keys(site, remote)
+    assert set(data.glob("offsite/copy/**/*")) == before
+
+    (site.disk / "filler").unlink()
+    (data / "engine-repairs").unlink()
+    remote.backup(data)
+    edit_database(site.server, "UPDATE projects SET created_ms = created_ms + 1")  # no run has refused this yet
+    fail_for_space(site, remote)
+    assert any(data.glob("offsite/copy/*/tallyman.sqlite"))
 
 
 def test_a_backup_to_a_directory_removes_nothing_to_make_room(start):  # noqa: F811

@@ -16,7 +16,8 @@
 #include "tests/lib/os_vfs.h"
 #include "tests/lib/store_scenarios.h"
 
-#define COPY "/m/copy.sqlite"
+#define COPY      "/m/copy.sqlite"
+#define OLD_BYTES (1 << 20)
 
 /* A store with two events, closed. */
 static struct model *some_store(void)
@@ -43,6 +44,8 @@ static void check_copy(const struct model *m)
     struct model *after = model_crash(m, &(struct model_choice){.how = MODEL_CUT_NONE});
     (void)os_vfs_process_new();
     model_use(after);
+    struct os_stat st;
+    assert_true(os_stat(COPY, &st) == 0 && st.size < OLD_BYTES);
     assert_int_equal(db_open(COPY, SQLITE_OPEN_READWRITE, 100, &db, &e), 0);
     if (db_number(db, "SELECT count(*) FROM events", -1, &events, &e) != 0) {
         fail_msg("%s", e.text);
@@ -58,14 +61,27 @@ static void check_copy(const struct model *m)
     model_free(after);
 }
 
+/* Longer than the database, and no database itself. */
+static void put_old_copy(void)
+{
+    static char old[OLD_BYTES];
+    memset(old, 'x', sizeof old);
+    int fd = os_open(COPY, O_RDWR | O_CREAT, 0600);
+    assert_int_equal(os_pwrite_all(fd, old, sizeof old, 0, NULL), 0);
+    assert_int_equal(os_fsync(fd), 0);
+    assert_int_equal(os_close(fd), 0);
+}
+
 static void every_call_on_the_copy(void **state)
 {
     unsigned failed = 0;
     bool fired = true;
-    (void)state;
     for (uint64_t at = 1; fired; at++) {
         struct model *m = some_store();
         struct err e = {0};
+        if (*state != NULL) {
+            put_old_copy();
+        }
         model_fault_arm(m, &(struct fault){.error = EIO, .at = at, .path = COPY});
         int r = store_copy(STORE_SCENARIO_DIR, STORE_FILE, COPY, NULL, NULL, &e);
         fired = model_fault_fired(m) > 0;
@@ -98,8 +114,10 @@ static void a_source_that_cannot_be_looked_at(void **state)
 
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(every_call_on_the_copy),
-                                       cmocka_unit_test(a_source_that_cannot_be_looked_at)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(every_call_on_the_copy),
+        cmocka_unit_test_prestate(every_call_on_the_copy, &(bool){true}),
+        cmocka_unit_test(a_source_that_cannot_be_looked_at)};
     os_vfs_register();
     log_set_level(LOG_ERROR + 1);
     return cmocka_run_group_tests(tests, NULL, NULL);
