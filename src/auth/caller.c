@@ -5,6 +5,7 @@
 #include "auth/oauth.h"
 #include "auth/session.h"
 #include "os/os.h"
+#include "store/projects/limited_keys.h"
 
 static unsigned with_implied_scopes(unsigned scopes)
 {
@@ -214,6 +215,11 @@ struct slice auth_sources(struct store *store, const struct caller *caller)
     return key->sources != NULL ? slice_cstr(key->sources) : (struct slice){0};
 }
 
+static bool presents_service_key(const struct http_request *req, struct slice *token)
+{
+    return http_bearer(req, token) && slice_starts(*token, SLICE("tms_"));
+}
+
 /* A key's limit also applies where no credential is needed, so that a test on loopback behaves like
  * production. The history token and access tokens have no limit. */
 int auth_request_sources(struct store *store, const struct http_request *req, struct slice *out,
@@ -221,7 +227,7 @@ int auth_request_sources(struct store *store, const struct http_request *req, st
 {
     struct caller caller;
     struct slice token;
-    bool has_key = http_bearer(req, &token) && slice_starts(token, SLICE("tms_"));
+    bool has_key = presents_service_key(req, &token);
 
     *out = (struct slice){0};
     if (!has_key && !session_is_presented(req)) {
@@ -240,6 +246,9 @@ static unsigned route_scope(const struct http_request *req, enum http_auth auth)
     bool reads = (http_method(req) & (HTTP_GET | HTTP_HEAD)) != 0;
     unsigned history_scope = reads ? SCOPE_HISTORY_READ : SCOPE_HISTORY_WRITE;
 
+    if (auth == HTTP_AUTH_OPEN) {
+        return SCOPES_ALL; /* any one of them */
+    }
     if (auth == HTTP_AUTH_LOCAL) {
         return SCOPE_INSTANCE_ADMIN;
     }
@@ -260,6 +269,20 @@ bool auth_opens_route(void *ctx, const struct http_request *req, enum http_auth 
     struct caller caller;
 
     return check_route(*(struct store **)ctx, req, route_scope(req, auth), &caller, NULL) == 0;
+}
+
+/* Ignoring a limited key once it is revoked would give its holder all sources. A session that has
+ * ended may have stood for such a key. */
+bool auth_must_verify(void *ctx, const struct http_request *req)
+{
+    struct store *store = *(struct store **)ctx;
+    struct slice token;
+
+    if (session_is_presented(req)) {
+        return true;
+    }
+    return store != NULL && presents_service_key(req, &token) &&
+           control_is_limited_key(store_control(store), token);
 }
 
 /* Only access tokens get a specific error. Other credentials keep the uniform 401. */

@@ -63,8 +63,9 @@ struct slice auth_sources(struct store *store, const struct caller *caller);
 /* The same for an admitted request to the history. Fails if its credential is no longer valid. */
 int auth_request_sources(struct store *store, const struct http_request *req, struct slice *out,
                          struct err *e) MUST_CHECK;
-/* The callbacks http_config.authorize and .explain. ctx is a `struct store **`. */
+/* The callbacks http_config.authorize, .must_verify and .explain. ctx is a `struct store **`. */
 bool auth_opens_route(void *ctx, const struct http_request *req, enum http_auth auth);
+bool auth_must_verify(void *ctx, const struct http_request *req);
 void auth_explain_refusal(void *ctx, struct http_request *req, enum http_auth auth, struct err *e);
 
 /* True if the caller has at least one of the scopes. Any thread. */

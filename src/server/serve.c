@@ -194,6 +194,7 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
                              .route_count = sv->route_count,
                              .hooks = {on_turn, on_tick, on_stopping, sv},
                              .authorize = auth_opens_route,
+                             .must_verify = auth_must_verify,
                              .explain = auth_explain_refusal,
                              .authorize_ctx = &sv->store,
                              .unavailable = is_clustered(sv) ? serve_cluster_unavailable : NULL,

@@ -1,4 +1,6 @@
 """A key that is limited to some sources of the history."""
+import contextlib
+import http.client
 import json
 
 import capture_cluster
@@ -133,6 +135,39 @@ def test_a_sign_in_and_a_restore_keep_the_limit(server, make_server, workdir):
     restored = make_server("--generation-bytes", "1MiB", name="restored", start=False)  # it needs no credential
     restored.cli("restore", str(workdir / "backup"), "--verify", check=0)
     assert_limited(restored.start(), key)
+
+
+def test_revoking_does_not_widen_a_key_on_a_server_without_a_token(make_server):
+    server = make_server("--public-url", ORIGIN)
+    limited, unlimited = new_key(server, scopes="history:write"), new_key(server, None)
+    fill(server)
+    signed_in = post(server, "/api/v1/session", {"key": limited["Authorization"].split()[1]}, {"Origin": ORIGIN})
+    session = {"Cookie": signed_in.headers["set-cookie"].split(";")[0], "X-Tallyman-CSRF": signed_in.json["csrf_token"]}
+    for headers in limited, session:  # such a server does not check scopes
+        assert names(server.get("/v1/events", headers=headers).json["events"]) == ["crm/s", "shop/s"]
+    with contextlib.closing(server.connection()) as follower:
+        follower.request("GET", "/v1/events?follow=true", headers=limited)
+        stream = follower.getresponse()
+        while json.loads(stream.readline())["type"] != "caught_up":
+            pass
+        for key in json.loads(server.cli("key", "list", "--instance", "--json", check=0).stdout)["keys"]:
+            server.cli("key", "revoke", "--instance", key["id"], "--yes", check=0)
+        server.append(batch("later", source="shop"))
+        with contextlib.suppress(http.client.IncompleteRead, ConnectionResetError):
+            assert all(b"later" not in line for line in stream)
+
+    for restart in False, True:
+        if restart:
+            server.kill()
+            server.start()
+        for headers in limited, session:
+            for target in "events", "streams", "head", "events?follow=true":
+                assert server.get("/v1/" + target, headers=headers).status == 401, target
+            assert server.append(batch("new", source="payroll"), headers=headers).status == 401
+            assert post(server, "/v1/sources/retire", {"source": "payroll"}, headers).status == 401
+            assert server.get("/healthz", headers=headers).status == 200
+        for headers, unix in (unlimited, False), ({"Authorization": "Bearer tms_unknown"}, False), (limited, True):
+            assert len(server.get("/v1/events", headers=headers, unix=unix).json["events"]) == 6
 
 
 @pytest.mark.integration
