@@ -1,6 +1,14 @@
 // The forms that create a webhook or an export.
 import { post } from './api.js';
-import { checkbox, choiceField, codeBlock, field, filled, textField } from './components.js';
+import {
+  checkbox,
+  choiceField,
+  codeBlock,
+  field,
+  filled,
+  notice,
+  textField,
+} from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 
@@ -31,16 +39,31 @@ const linesField = (label, name, placeholder) =>
 
 /** @param {string} path */
 export function createWebhook(path) {
+  const sourceField = choiceField('Send', 'source', {
+    events: 'Events',
+    history: 'History events',
+    artifacts: 'Delivered files',
+  });
+  const sourcesField = h(
+    'div',
+    { hidden: true },
+    textField('History sources (empty for all)', 'sources', { placeholder: 'crm, billing' }),
+  );
+  sourceField.addEventListener('change', ({ target }) => {
+    sourcesField.hidden = /** @type {HTMLSelectElement} */ (target).value !== 'history';
+  });
   /** @param {FormData} data */
   async function action(data) {
-    const { names, headers, batch_max: batchMax = '1', ...rest } = filled(data);
-    const { secret } = await post(path, {
+    const { sources, names, headers, batch_max: batchMax = '1', ...rest } = filled(data);
+    const { secret, warning } = await post(path, {
       ...rest,
+      sources: sourcesField.hidden ? undefined : sources?.split(/[\s,]+/).filter(Boolean),
       names: lines(names),
       headers: parseHeaders(headers),
       batch_max: Number(batchMax),
     });
     showDetails('Webhook created', [
+      warning && notice(`Warning: ${warning}.`),
       h(
         'p',
         {},
@@ -59,13 +82,10 @@ export function createWebhook(path) {
     textField('Name (optional)', 'name'),
     div(
       'pair',
-      choiceField('Send', 'source', {
-        events: 'Events',
-        history: 'History events',
-        artifacts: 'Delivered files',
-      }),
+      sourceField,
       textField('Items per request', 'batch_max', { type: 'number', min: 1, max: 1000, value: 1 }),
     ),
+    sourcesField,
     linesField('Only these names, one per line (optional)', 'names', 'signup\npurchase'),
     linesField('Headers, one per line (optional)', 'headers', 'Authorization: Bearer …'),
   );

@@ -14,7 +14,8 @@ const REASONS = {
   requested: 'Someone paused it.',
   restored:
     'It was restored from a backup. Stop the original server and check the destination before you resume.',
-  grant_revoked: 'The key whose rights it used was revoked.',
+  grant_revoked:
+    'The key whose rights it used was revoked. Delete the pipeline unless you still trust its destination: resuming sends it everything since then.',
   key_unavailable: 'Its secrets cannot be decrypted. Check pipeline_key_file.',
   failing: 'The destination kept failing.',
   dead_letters: 'The receiver refused too many items.',
@@ -22,7 +23,11 @@ const REASONS = {
 };
 
 /** @param {Json} pipeline */
-const pauseReason = ({ reason }) => REASONS[reason] ?? reason;
+function pauseReason({ reason, error }) {
+  if (reason === 'restored' && error?.endsWith(': grant_revoked'))
+    return `${REASONS.grant_revoked} ${REASONS.restored}`;
+  return REASONS[reason] ?? reason;
+}
 
 /** @param {Json} pipeline */
 const destination = (pipeline) => pipeline.origin ?? pipeline.bucket ?? pipeline.id;
@@ -252,6 +257,7 @@ export function pipelinesTab(signal, { id }, [chosen]) {
                 capitalize(row.kind),
                 row.name && destination(row),
                 row.source,
+                row.sources?.join(', '),
                 row.names?.join(', '),
               ]
                 .filter(Boolean)
