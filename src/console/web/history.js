@@ -82,7 +82,7 @@ const COLUMNS = [
     ],
   ],
   ['Kind', (event) => event.kind],
-  ['Payload', (event) => preview(payloadText(event)), 'wide'],
+  ['Payload', (event) => div('three-lines', preview(payloadText(event))), 'wide'],
   [
     'Appended',
     ({ observed_at: at }) => h('time', { title: at }, at.slice(0, 19).replace('T', ' '), ' UTC'),
@@ -124,16 +124,21 @@ function compactSearchButton(text = '') {
   return button('Search as compact JSON', () => setParams({ text: compact }));
 }
 
+/** @param {Json} params */
+function emptyHint(params) {
+  if (params.text) {
+    return 'The search is case-sensitive, and reads payloads as compact JSON. Inside a value, write a backslash as `\\\\` and a quotation mark as `\\"`.';
+  }
+  if (FILTERS.some(([name]) => params[name])) return 'Filters match exactly, including case.';
+  return 'Add events with `tallyman append` or `POST /v1/events`.';
+}
+
 /** @param {Json} params @param {AbortSignal} signal */
 async function renderPage(params, signal) {
   const { events, hasOlder, hasNewer } = await readPage(queryOf(params), params, signal);
   const isPaged = Boolean(params.before || params.after);
   if (events.length === 0) {
-    return empty(
-      'No events',
-      'Filters match exactly, and payloads are searched as compact JSON. Add events with `tallyman append` or `POST /v1/events`.',
-      compactSearchButton(params.text),
-    );
+    return empty('No events', emptyHint(params), compactSearchButton(params.text));
   }
   return [
     table(COLUMNS, events),

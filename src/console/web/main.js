@@ -159,10 +159,17 @@ const unavailableView = async () => [
   ),
 ];
 
+/** A project has only its Setup tab for a key that just reads the history. */
+function startSection() {
+  const usesProject = can('query:read', 'events:read', 'deliveries:read', 'project:manage');
+  if (can('history:read') && !usesProject) return 'history';
+  return SECTIONS.find(({ allowed }) => allowed())?.name;
+}
+
 /** @param {AbortSignal} signal */
 async function showView(signal) {
   const [name, ...path] = routePath().slice(2).split('/');
-  const section = SECTIONS.find((each) => each.allowed() && (!name || each.name === name));
+  const section = SECTIONS.find((each) => each.allowed() && each.name === (name || startSection()));
   const view = isShared ? sharedView : (section?.view ?? unavailableView);
   const main = h('main', { tabindex: -1 }, loading());
   replace(

@@ -9,15 +9,22 @@ from capture_kit import environment
 from conftest import BINARY, ROOT
 from waiting import HANG_SECONDS
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_asan, pytest.mark.costly]
 
-@pytest.mark.integration
-@pytest.mark.no_asan
-@pytest.mark.costly
-def test_the_console_in_chromium(workdir):
+
+def run_in_chromium(workdir, script):
     browser = shutil.which(os.environ.get("CHROMIUM", "chromium-headless-shell"))
     assert browser, "install chromium-headless-shell, or name the program in CHROMIUM"
     subprocess.run([ROOT / "scripts/npm-install", "build/console", "tests/console"], check=True, timeout=HANG_SECONDS)
     env = {**os.environ, **environment(), "TALLYMAN": str(BINARY), "CHROMIUM": browser, "WORK": str(workdir)}
     # timeout signals the whole process group, which includes the server.
-    subprocess.run(["timeout", "1800", "node_modules/node/bin/node", "--test-reporter=spec", "views.mjs"],
+    subprocess.run(["timeout", "1800", "node_modules/node/bin/node", "--test-reporter=spec", script],
                    cwd=ROOT / "build/console", env=env, check=True)
+
+
+def test_the_console_in_chromium(workdir):
+    run_in_chromium(workdir, "views.mjs")
+
+
+def test_each_role_uses_its_first_page(workdir):
+    run_in_chromium(workdir, "roles.mjs")
