@@ -14,6 +14,7 @@
     X(dialog, js) \
     X(dom, js) \
     X(drafts, js) \
+    X(enrichment, js) \
     X(erasure, js) \
     X(event_text, js) \
     X(events, js) \

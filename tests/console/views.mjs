@@ -10,6 +10,7 @@ import {
 } from './fixture.mjs';
 import { historyTests } from './history.mjs';
 import { peopleTests } from './people.mjs';
+import { setupTests } from './setup.mjs';
 
 const LARGE = '9007199254740993';
 let token;
@@ -57,7 +58,7 @@ test('a project is created by keyboard, and shows its snippets', async () => {
   await page.keyboard.type('shop\n');
   await see('Connect an SDK');
   token = (await server.api('/api/v1/projects/shop')).capture_token;
-  await see(`posthog.init('${token}', { api_host: '${server.url}', defaults: '2025-05-24' })`);
+  await see(`})('${token}', { api_host: '${server.url}', disable_surveys: true, defaults: '2025-05-24', });`);
   await audit('setup');
 });
 
@@ -174,6 +175,7 @@ test('queries give tables, charts, downloads and errors', async () => {
 
 analyticsTests();
 peopleTests();
+setupTests();
 
 test('the history shows new events, filters them and gives the signed head', async () => {
   const append = (stream, keys) => post('/v1/events', { source: 'crm', batch_id: keys[0],

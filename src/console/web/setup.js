@@ -3,6 +3,7 @@ import { api, can, projectPath } from './api.js';
 import { button, card, codeBlock, empty, field, select } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
+import { enrichmentCard } from './enrichment.js';
 import { exclusionsCard } from './exclusions.js';
 import { pageGroupsCard } from './page_groups.js';
 
@@ -17,14 +18,15 @@ const HASH_ROUTES =
   'capture_pageview: { path: true, hash: true }, disable_capture_url_hashes: false';
 
 /** @param {string} host @param {string[]} options */
-const allOptions = (host, options) => [`api_host: '${host}'`, "defaults: '2025-05-24'", ...options];
+const allOptions = (host, options) => [
+  `api_host: '${host}'`,
+  'disable_surveys: true',
+  "defaults: '2025-05-24'",
+  ...options,
+];
 
 /** @param {string} token @param {string} host @param {string[]} options @returns {Record<string, string>} */
 const snippets = (token, host, options) => ({
-  'PostHog, browser': `import posthog from 'posthog-js';
-
-posthog.init('${token}', { ${allOptions(host, options).join(', ')} });
-posthog.capture('signup', { plan: 'pro' });`,
   // posthog-js expects an array of calls, with the arguments of `init` in its field `_i`.
   // Tag managers accept only ES5 syntax, and a comment would break a site that joins its lines.
   'PostHog, HTML': `<script>
@@ -50,6 +52,9 @@ posthog.capture('signup', { plan: 'pro' });`,
     ${allOptions(host, options).join(',\n    ')},
   });
 </script>`,
+  'PostHog, browser': `import posthog from 'posthog-js';
+
+posthog.init('${token}', { ${allOptions(host, options).join(', ')} });`,
   'PostHog, Node.js': `import { PostHog } from 'posthog-node';
 
 const posthog = new PostHog('${token}', { host: '${host}' });
@@ -63,7 +68,6 @@ posthog.shutdown()`,
   'Segment, browser': `import { AnalyticsBrowser } from '@segment/analytics-next';
 
 ${options.includes(COOKIELESS) ? COOKIE_WARNING : ''}const analytics = AnalyticsBrowser.load({ writeKey: '${token}', cdnURL: '${host}' });
-analytics.track('signup', { plan: 'pro' });
 
 // Record the first page, and each later page of a single-page app.
 let lastPage;
@@ -116,9 +120,15 @@ function cookielessCard(id, enabled) {
 }
 
 /** @type {import('./projects.js').Tab} */
-export function setupTab(signal, { id, capture_token: token, cookieless }) {
+export function setupTab(signal, project) {
+  const { id, capture_token: token, cookieless } = project;
   const settings = can('project:manage')
-    ? [cookielessCard(id, cookieless), exclusionsCard(signal, id), pageGroupsCard(signal, id)]
+    ? [
+        enrichmentCard(project),
+        cookielessCard(id, cookieless),
+        exclusionsCard(signal, id),
+        pageGroupsCard(signal, id),
+      ]
     : [];
   if (!token)
     return [

@@ -6,6 +6,7 @@ import { button, card, empty, named } from './components.js';
 import { csvButton } from './csv.js';
 import { closeDialog, showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
+import { noCountries } from './enrichment.js';
 import { filterChange, filterFields, valueLabel } from './filters.js';
 import { compact, count, fitted, intervalLabel, isFromSdk, number, seconds } from './format.js';
 import { currentInterval, intervalOf, period } from './period.js';
@@ -56,9 +57,6 @@ const HINTS = {
   campaigns: 'Tag your links with `utm_campaign`.',
   sources: 'Tag your links with `utm_source`.',
   mediums: 'Tag your links with `utm_medium`.',
-  countries:
-    'PostHog events get a country after `tallyman project set ID --enrich`, if the server has `country_header` or ' +
-    '`country_database`. Segment and other events must send the property `$geoip_country_code`.',
 };
 /** @type {Record<string, { label: string, format?: (value: number) => string }>} */
 const METRICS = {
@@ -260,8 +258,15 @@ function ranking([key, name], rows, note, people, update) {
   );
 }
 
-/** @param {Json} result @param {List[]} lists @param {string} people @param {URLSearchParams} params @param {Update} update */
-function listCard(result, lists, people, params, update) {
+/** @param {Json} project @param {string} key */
+function noRows(project, key) {
+  const title = 'None in this period';
+  if (isShared) return empty(title, '');
+  return key === 'countries' ? noCountries(project, title) : empty(title, HINTS[key] ?? '');
+}
+
+/** @param {Json} project @param {Json} result @param {List[]} lists @param {string} people @param {URLSearchParams} params @param {Update} update */
+function listCard(project, result, lists, people, params, update) {
   const [[group]] = lists;
   const list = lists.find(([key]) => key === params.get(group)) ?? lists[0];
   const [key, , title] = list;
@@ -308,21 +313,21 @@ function listCard(result, lists, people, params, update) {
           ranking(list, rows.slice(0, ROWS_SHOWN), note, people, update),
           extent && div('footnote muted', extent),
         )
-      : empty('None in this period', (!isShared && HINTS[key]) || ''),
+      : noRows(project, key),
   );
 }
 
-/** @param {string} id @param {Json} result @param {URLSearchParams} params @param {Update} update */
-function render(id, result, params, update) {
+/** @param {Json} project @param {Json} result @param {URLSearchParams} params @param {Update} update */
+function render(project, result, params, update) {
   const { current, previous, delivery } = result;
   if (!delivery.last_success && !delivery.pending && !current.events && !previous.events) {
-    return noEventsYet(id, 'Your traffic appears here within seconds of the first visit.');
+    return noEventsYet(project.id, 'Your traffic appears here within seconds of the first visit.');
   }
   if (!current.events && !previous.events) return div('card', nothingFound());
   if (!current.views && !previous.views) {
     return [
       overTime(result, params, update),
-      listCard(result, [EVENTS], 'Persons', params, update),
+      listCard(project, result, [EVENTS], 'Persons', params, update),
     ];
   }
   return [
@@ -330,13 +335,14 @@ function render(id, result, params, update) {
     overTime(result, params, update),
     div(
       'halves',
-      CARDS.map((lists) => listCard(result, lists, 'Visitors', params, update)),
+      CARDS.map((lists) => listCard(project, result, lists, 'Visitors', params, update)),
     ),
   ];
 }
 
 /** @type {import('./projects.js').Tab} */
-export function trafficTab(signal, { id }) {
+export function trafficTab(signal, project) {
+  const { id } = project;
   const status = h('div', {
     class: 'live-visitors',
     title: 'Visitors in the last five minutes',
@@ -382,7 +388,7 @@ export function trafficTab(signal, { id }) {
     render(result, params, update) {
       if (result !== latest) showLive(result);
       latest = result;
-      return render(id, result, params, update);
+      return render(project, result, params, update);
     },
   });
 }

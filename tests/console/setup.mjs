@@ -1,0 +1,76 @@
+// What a new project meets first: the snippets, the switch for countries, an example query and the list of persons.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { HANG_MS } from '../../tests/clients/server.mjs';
+import { choose, shows } from './analytics.mjs';
+import { audit, browser, click, open, page, post, rows, see, server } from './fixture.mjs';
+
+export function setupTests() {
+  let token;
+  async function send(batch) {
+    await post('/batch', { api_key: token, batch });
+    await server.drained();
+  }
+  const visit = (session, zone, ...paths) => paths.map((path, at) => ({
+    event: '$pageview', distinct_id: zone, timestamp: new Date(Date.now() - 60000 + 1000 * at),
+    properties: { $pathname: path, $session_id: session, $timezone: zone, $process_person_profile: false },
+  }));
+  const isEnriched = async () => Boolean((await server.api('/api/v1/projects/atlas')).enrich);
+
+  test('setup: the HTML snippet is first, and no browser snippet sends an example event', async () => {
+    token = await server.project('atlas');
+    await open('projects/atlas/setup');
+    await see(token);
+    const snippet = () => page.locator('pre').first().textContent();
+    assert.match(await snippet(), /^<script>/);
+    for (const sdk of ['PostHog, HTML', 'PostHog, browser', 'Segment, browser']) {
+      await choose('SDK', sdk);
+      assert.doesNotMatch(await snippet(), /\.(capture|track)\(/);
+    }
+  });
+
+  test('setup: an analyst and a viewer get no switch for countries', async () => {
+    await send(visit('before', 'Asia/Tokyo', '/', '/pricing', '/', '/docs'));
+    const key = async (name, scopes) =>
+      JSON.parse(await server.cli('key', 'create', 'atlas', '--name', name, '--scopes', scopes, '--json')).token;
+    const other = await browser.newPage();
+    other.setDefaultTimeout(HANG_MS);
+    await other.goto(`${server.url}/console/#/shared/${await key('viewer', 'reports:read')}`);
+    await see('None in this period', other);
+    assert.equal(await other.getByText(/Enrichment|Turn on/).count(), 0);
+    await other.goto(server.url);
+    await other.getByLabel('service key').fill(await key('analyst', 'query:read'));
+    await click('Sign in', other);
+    await see('A project manager can turn it on', other);
+    assert.equal(await other.getByRole('button', { name: 'Turn on' }).count(), 0);
+    await other.close();
+  });
+
+  test('setup: one click on the empty card gives new events a country', async () => {
+    await open('projects/atlas/traffic');
+    await see(/new PostHog events an approximate country\. It also fills profiles/);
+    await audit('no-countries');
+    await click('Turn on countries');
+    await see('from the visitor’s time zone');
+    await send([...visit('a', 'Asia/Calcutta', '/', '/pricing'), ...visit('b', 'Europe/Amsterdam', '/'),
+      ...visit('c', 'Asia/Kolkata', '/docs'), ...visit('d', 'Europe/Amsterdam', '/docs'), ...visit('e', 'UTC', '/docs')]);
+    await click('Refresh');
+    await shows(page.locator('[data-control^="country "]'), ['India', 'Netherlands']);
+  });
+
+  test('setup: enrichment is turned off and on', async () => {
+    await open('projects/atlas/setup');
+    await click('Turn off enrichment');
+    await see('Enrichment is off');
+    assert.equal(await isEnriched(), false);
+    await click('Turn on countries');
+    await see('Enrichment is on');
+    assert.equal(await isEnriched(), true);
+  });
+
+  test('setup: the example of next pages stays within a session', async () => {
+    await open('query/atlas');
+    await click('Next pages');
+    await shows(rows.locator('td'), ['/pricing', '2', '(exit)', '1', '/docs', '1']);
+  });
+}
