@@ -10,7 +10,7 @@
  *   answer to HEAD          answer to PATCH
  *   200  go on from there   204  receipt in the header, else by GET; or on, if it took less
  *   404, 410                404, 410   a receipt may exist all the same: GET; else it is gone
- *   408 409 423 429 500 502 503 504 and no answer: wait, HEAD (500 after all bytes: GET first)
+ *   408 409 423 429 499 500 502 503 504 and no answer: wait, HEAD (500 after all bytes: GET first)
  *   else: failed            422: refused, the bytes are not what was announced; else: failed
  *
  * Waiting: Retry-After as it says, else growing and with chance in it, so that many clients do not
@@ -43,9 +43,10 @@ enum step { ACCEPTED, AGAIN, AT_ONCE, GONE, REFUSED, FAILED, STOPPED };
 
 /* ---- what an answer means ---- */
 
+/* Traefik can respond with 499 when its own read timeout ends a request. */
 static bool worth_waiting(const struct tus_answer *a)
 {
-    static const unsigned statuses[] = {408, 409, 423, 429, 500, 502, 503, 504};
+    static const unsigned statuses[] = {408, 409, 423, 429, 499, 500, 502, 503, 504};
     const struct slice body = buf_slice(&a->body);
     if (slice_starts(body, SLICE("ERR_NO_ISSUER"))) {
         return false; /* somebody has to change the configuration first */

@@ -211,6 +211,7 @@ RECOVERABLE = {
     "post 504, 423": [("POST", Instead(s, b"", SOON)) for s in (504, 423)],
     "patch 503, 429": [("PATCH", Instead(s, text("ERR_X"), SOON)) for s in (503, 429)],
     "patch 409, 423": [("PATCH", Instead(s, text("ERR_X"), SOON)) for s in (409, 423)],
+    "patch 499": [("PATCH", Instead(499, b"Client Closed Request", SOON))],
     "patch 500, 502, 504": [("PATCH", Instead(s, text("ERR_X"), SOON)) for s in (500, 502, 504)],
     "patch 408, 400": [("PATCH", Instead(408, b"", SOON)), ("PATCH", Instead(400, text("ERR_UPLOAD_INTERRUPTED"), SOON))],
     "an hour ago": [("PATCH", Instead(503, b"", [("Retry-After", "Wed, 21 Oct 2015 07:28:00 GMT")]))],
