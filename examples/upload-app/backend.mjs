@@ -10,7 +10,7 @@ import { signedInUser, signIn } from "./sessions.mjs";
 // The page gives these to Uppy too, but only the checks here can be trusted.
 const limits = { maxFileSize: 100 * 1024 * 1024, allowedFileTypes: [".jpg", ".jpeg", ".png", ".pdf", ".mp4"] };
 const NAME_LENGTH_MAX = 255;
-const DELETE_ATTEMPTS = 120;
+const SWEEP_PAUSE_MS = 2000;
 
 /** @param {string} text */
 const base64 = (text) => Buffer.from(text).toString("base64");
@@ -83,33 +83,51 @@ export function backend({ tallymanUrl, project, key, webhookSecret, destination,
     response.download(file.path, file.name, { root: destination });
   });
 
-  // Tallyman's copy goes first, or it could be delivered again. The row goes last, so that the user
-  // can repeat a deletion that was interrupted.
+  // Tallyman is told first, or it could deliver the file again. The user does not wait for it to
+  // finish, which can take as long as a backup.
   app.delete("/users/:user/files/:id", async (request, response) => {
     const file = files.find(request.params.user, request.params.id);
     if (!file) return response.sendStatus(404);
     await deleteInTallyman(file.id);
-    await rm(join(destination, file.path), { force: true });
-    await rm(join(destination, `${file.path}.manifest.jsonl`), { force: true });
-    files.forget(file.id);
+    files.hide(file.id);
+    await removeDelivered(file.path);
     response.sendStatus(204);
   });
 
-  /** @param {string} id */
+  /** Returns whether the deletion is complete. It is durable either way. @param {string} id */
   async function deleteInTallyman(id) {
     // A listed file is unverified only while it is being delivered again, as after a restore.
     const url = `${tallymanUrl}/api/v1/artifacts/${id}?unverified=true`;
-    for (let attempt = 0; attempt < DELETE_ATTEMPTS; attempt++) {
-      const response = await fetch(url, { method: "DELETE", headers: authorization });
-      const body = await response.text();
-      // A server that was restored from an older backup may not know the file.
-      if (response.status === 204 || response.status === 404) return;
-      if (response.status !== 202) throw new Error(`Tallyman responded with ${response.status}: ${body}`);
-      await sleep(500);
-    }
-    throw new Error(`Tallyman is still deleting ${id}`);
+    const response = await fetch(url, { method: "DELETE", headers: authorization });
+    const body = await response.text();
+    // A server that was restored from an older backup may not know the file.
+    if (![202, 204, 404].includes(response.status)) throw new Error(`Tallyman responded with ${response.status}: ${body}`);
+    return response.status !== 202;
   }
 
+  /** @param {string} path */
+  async function removeDelivered(path) {
+    await rm(join(destination, path), { force: true });
+    await rm(join(destination, `${path}.manifest.jsonl`), { force: true });
+  }
+
+  // Until a deletion is complete, a transfer that was in progress can still arrive.
+  async function sweepDeletions() {
+    for (;;) {
+      for (const { id, path } of files.deleting()) {
+        try {
+          const complete = await deleteInTallyman(id);
+          await removeDelivered(path);
+          if (complete) files.forgetPath(id, path);
+        } catch (error) {
+          console.error(`The deletion of ${id} will be retried:`, error);
+        }
+      }
+      await sleep(SWEEP_PAUSE_MS, undefined, { ref: false });
+    }
+  }
+
+  sweepDeletions();
   return app.use(reportError);
 }
 

@@ -6,8 +6,10 @@ import Tus from "@uppy/tus";
 
 /** @template {keyof HTMLElementTagNameMap} Tag @param {Tag} tag */
 const find = (tag) => document.getElementsByTagName(tag)[0];
+/** @param {string} text */
+const showLine = (text) => find("output").append(text, document.createElement("br"));
 /** @param {string} subject @param {Error} error */
-const showError = (subject, error) => find("output").append(`${subject}: ${error.message}`, document.createElement("br"));
+const showError = (subject, error) => showLine(`${subject}: ${error.message}`);
 
 /** @param {string} url @param {string} [method] */
 async function call(url, method) {
@@ -26,6 +28,9 @@ function enableUploads(filesUrl, restrictions) {
   for (const event of ["restriction-failed", "upload-error"]) {
     uppy.on(event, (/** @type {NamedFile} */ file, /** @type {Error} */ error) => showError(file.name, error));
   }
+  uppy.on("upload-success", (/** @type {NamedFile} */ file) =>
+    showLine(`${file.name} is uploaded. It is listed once it has been delivered.`),
+  );
   // Forget files that have ended, so that they can be chosen again.
   uppy.on("complete", (/** @type {Record<string, NamedFile[]>} */ { successful, failed }) =>
     uppy.removeFiles([...successful, ...failed].map((file) => file.id)),
@@ -56,12 +61,17 @@ function fileRow(url, name) {
 async function keepListCurrent(filesUrl) {
   let shown = "";
   for (;;) {
-    const latest = await (await call(filesUrl)).text();
-    if (latest !== shown) {
-      /** @type {NamedFile[]} */
-      const files = JSON.parse(latest);
-      find("ul").replaceChildren(...files.map(({ id, name }) => fileRow(`${filesUrl}/${id}`, name)));
-      shown = latest;
+    try {
+      const latest = await (await call(filesUrl)).text();
+      if (latest !== shown) {
+        /** @type {NamedFile[]} */
+        const files = JSON.parse(latest);
+        find("ul").replaceChildren(...files.map(({ id, name }) => fileRow(`${filesUrl}/${id}`, name)));
+        shown = latest;
+      }
+      find("aside").textContent = "";
+    } catch (error) {
+      find("aside").textContent = `The list may be out of date: ${/** @type {Error} */ (error).message}`;
     }
     await new Promise((resolve) => setTimeout(resolve, 1000));
   }
@@ -71,7 +81,7 @@ const { user, limits } = await (await call("/session")).json();
 if (user) {
   const filesUrl = `/users/${user}/files`;
   enableUploads(filesUrl, limits);
-  keepListCurrent(filesUrl).catch((error) => showError("Reload to update the list", error));
+  keepListCurrent(filesUrl);
   find("h1").textContent = `Files of user ${user}`;
   find("main").hidden = false;
 }

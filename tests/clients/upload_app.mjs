@@ -1,8 +1,11 @@
 // examples/upload-app, installed from its own lock file, with two users in Chromium.
 import assert from 'node:assert/strict'
+import { execFileSync, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import fs from 'node:fs'
 import { createRequire } from 'node:module'
+import { DatabaseSync } from 'node:sqlite'
 import { launched } from './browser.mjs'
 import { HANG_MS, Process, freePort, request, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
@@ -51,6 +54,16 @@ class App extends Process {
     return fs.readdirSync(`${this.dir}/delivered/${user}`).sort()
   }
 
+  // At the destination and in Tallyman.
+  copies(user, id) {
+    return [...this.delivered(user), ...fs.readdirSync(`${this.dir}/tallyman/uploads`)]
+      .filter((name) => name.startsWith(`${id}-`) || name === id)
+  }
+
+  cli(...args) {
+    execFileSync(process.env.TALLYMAN, [...args, '--data', `${this.dir}/tallyman`], { stdio: 'pipe' })
+  }
+
   async notify(data, secret = JSON.parse(fs.readFileSync(`${this.dir}/pipeline.json`)).secret) {
     const { Webhook } = createRequire(START)('standardwebhooks')
     const body = JSON.stringify({ type: 'artifact.verified', data })
@@ -67,6 +80,11 @@ const statusOf = (page, method, url, headers) =>
   page.evaluate(async ([url, init]) => (await fetch(url, init)).status, [url, { method, headers }])
 const listed = (page, user) =>
   page.evaluate(async (url) => (await (await fetch(url)).json()).map((file) => file.name).sort(), `/users/${user}/files`)
+
+async function clickDelete(page, file) {
+  await page.locator('li', { has: linkTo(page, file) }).getByText('Delete').click()
+  await linkTo(page, file).waitFor({ state: 'detached' })
+}
 
 // Returns the file's ID.
 async function checkDownload(page, file) {
@@ -113,12 +131,9 @@ standalone('example application: two users upload, download and delete only thei
   await two.getByText('a.html: You can only upload').waitFor()
   assert.deepEqual(await listed(two, 2), ['claimed.png', 'empty.pdf'])
 
-  const copies = () => [...app.delivered(1), ...fs.readdirSync(`${app.dir}/tallyman/uploads`)]
-    .filter((name) => name.startsWith(`${id}-`) || name === id)
-  assert.equal(copies().length, 3)
-  await one.locator('li', { has: linkTo(one, photo) }).getByText('Delete').click()
-  await linkTo(one, photo).waitFor({ state: 'detached' })
-  assert.deepEqual(copies(), [])
+  assert.equal(app.copies(1, id).length, 3)
+  await clickDelete(one, photo)
+  await until('all copies are gone', () => app.copies(1, id).length === 0)
   assert.equal(await app.notify(notice), 204)
   assert.deepEqual(await listed(one, 1), ['<b>Größe 1.PDF'])
   await choose(one, photo)
@@ -130,6 +145,62 @@ standalone('example application: two users upload, download and delete only thei
   await choose(two, photo)
   await checkDownload(two, photo)
   await Promise.all([one.close(), two.close(), app.stop()])
+}, { pool: POOL })
+
+standalone('example application: a deletion works during a backup, and is repeated after a restore', async (world) => {
+  const app = await App.open(world)
+  const page = await app.signIn(1)
+  const photo = app.file('a.png', 100)
+  await choose(page, photo)
+  const id = await checkDownload(page, photo)
+  app.cli('backup', `${app.dir}/backup`)
+
+  // Holds the lock that a backup has while it reads the files.
+  const reader = spawn('flock', ['--shared', `${app.dir}/tallyman/receipts`, 'sh', '-c', 'echo locked; cat'])
+  world.closing.push(() => reader.stdin.end())
+  await once(reader.stdout, 'data')
+  assert.equal(await statusOf(page, 'DELETE', `/users/1/files/${id}`), 204)
+  assert.deepEqual(app.copies(1, id), [id])
+  assert.deepEqual(await listed(page, 1), [])
+  assert.equal(await statusOf(page, 'GET', `/users/1/files/${id}`), 404)
+
+  await app.stop()
+  fs.copyFileSync(photo, `${app.dir}/delivered/1/${id}-a.png`) // a transfer that arrived late
+  reader.stdin.end()
+  await app.start()
+  const database = new DatabaseSync(`${app.dir}/app.sqlite`, { readOnly: true, timeout: HANG_MS })
+  const isComplete = () => app.copies(1, id).length === 0 && database.prepare('SELECT path FROM files').get().path === null
+  await until('the deletion is complete', isComplete)
+
+  await app.stop()
+  fs.rmSync(`${app.dir}/tallyman`, { recursive: true })
+  app.cli('restore', `${app.dir}/backup`)
+  assert.deepEqual(app.copies(1, id), [id])
+  await app.start()
+  app.cli('sinks', 'resume')
+  app.cli('pipeline', 'resume', 'uploads', JSON.parse(fs.readFileSync(`${app.dir}/pipeline.json`)).id, '--reviewed')
+  await until('the deletion is repeated', isComplete)
+  assert.deepEqual(await listed(await app.signIn(1, page), 1), [])
+  database.close()
+  await Promise.all([page.close(), app.stop()])
+}, { pool: POOL })
+
+standalone('example application: the page survives being offline, and confirms an upload before its delivery', async (world) => {
+  const app = await App.open(world)
+  const page = await app.signIn(1)
+  const warning = page.getByText('The list may be out of date')
+  await page.context().setOffline(true)
+  await warning.waitFor()
+  await page.context().setOffline(false)
+  await warning.waitFor({ state: 'detached' })
+
+  const photo = app.file('a.png', 100)
+  app.cli('sinks', 'pause')
+  await choose(page, photo)
+  await page.getByText('a.png is uploaded').waitFor()
+  app.cli('sinks', 'resume')
+  await checkDownload(page, photo)
+  await Promise.all([page.close(), app.stop()])
 }, { pool: POOL })
 
 standalone('example application: an upload resumes after a reload, but not for another user', async (world) => {
