@@ -24,7 +24,7 @@
 #define REFRESH_NS        (10 * NS_PER_S)
 #define SPACE_FILE        "space"
 #define FILES_FILE        "files"
-#define FILES_TEXT_SIZE   43 /* two numbers of fixed width, so that it is overwritten in place */
+#define FILES_TEXT_SIZE   64 /* three numbers of fixed width, so that it is overwritten in place */
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct {
@@ -150,6 +150,7 @@ static struct file_reserve read_published(void)
     if (state.data != NULL && os_read_in(state.dir, FILES_FILE, text, sizeof text - 1) > 0) {
         files.bytes = least(strtoull(text, &end, 10), INT64_MAX);
         files.refused_at = strtoll(end, &end, 10);
+        files.flush_bytes = strtoull(end, &end, 10); /* 0.7.0 wrote none */
     }
     return *end == '\n' ? files : (struct file_reserve){0};
 }
@@ -177,13 +178,14 @@ void disk_reserve_publish_files(void)
     char path[OS_PATH_BYTES], text[FILES_TEXT_SIZE];
 
     files.bytes -= files.bytes % MIB;
-    if ((files.bytes == published.bytes && files.refused_at == published.refused_at) ||
+    if ((files.bytes == published.bytes && files.refused_at == published.refused_at &&
+         files.flush_bytes == published.flush_bytes) ||
         path_join(path, state.dir, FILES_FILE, NULL) != 0 ||
         os_mkdir_exist_ok(state.dir, 0700) != 0) {
         return;
     }
-    (void)snprintf(text, sizeof text, "%20llu %20lld\n", (unsigned long long)files.bytes,
-                   (long long)files.refused_at);
+    (void)snprintf(text, sizeof text, "%20llu %20lld %20llu\n", (unsigned long long)files.bytes,
+                   (long long)files.refused_at, (unsigned long long)files.flush_bytes);
     int fd = os_open(path, O_WRONLY | O_CREAT | O_NOFOLLOW, 0600);
     if (fd >= 0) { /* after a failure, the next call tries again */
         (void)os_pwrite_all(fd, text, sizeof text - 1, 0, NULL);

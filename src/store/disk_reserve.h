@@ -55,8 +55,9 @@ int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, const ch
 
 /* What the upload API tells other work. Other processes read it from DATA/reserve/files. */
 struct file_reserve {
-    uint64_t bytes;     /* for uploads in progress, and copies that delivery has yet to write */
-    int64_t refused_at; /* when uploads last lacked space, in Unix seconds; 0: never */
+    uint64_t bytes;       /* for uploads in progress, and copies that delivery has yet to write */
+    int64_t refused_at;   /* when uploads last lacked space, in Unix seconds; 0: never */
+    uint64_t flush_bytes; /* a remainder of this size must be merged now to make room; 0: none */
 };
 struct file_reserve disk_reserve_files(void);
 void disk_reserve_set_files(struct file_reserve files);

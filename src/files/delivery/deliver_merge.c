@@ -146,13 +146,15 @@ static void warn(struct deliver *d, const char *project, const struct err *why)
 static void add_disk_limits(struct delivery_merge_rule *rule)
 {
     struct disk_reserve disk;
+    struct file_reserve files = disk_reserve_files();
     uint64_t floor = disk_reserve_bulk_floor();
 
     disk_reserve_read(&disk);
     if (disk.free_bytes != UINT64_MAX) {
         rule->intake_bytes = disk.free_bytes > floor ? disk.free_bytes - floor : 1;
     }
-    rule->refused_at = disk_reserve_files().refused_at;
+    rule->refused_at = files.refused_at;
+    rule->flush_bytes = files.flush_bytes;
 }
 
 static int choose_of(struct deliver *d, const char *project, int64_t *due_ms, struct err *e)

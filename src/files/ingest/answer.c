@@ -51,10 +51,14 @@ static const struct problem_kind reservation_refused = {
 
 void outcome_no_room(struct outcome *out, const char *id, const struct err *e)
 {
-    if (e->code == ERR_LOW_SPACE) {
+    if (e->code == ERR_LOW_SPACE || e->code == ERR_MAX_SIZE_EXCEEDED) {
         problem_raise_until(&reservation_refused, "upload reservations", e->text,
                             os_clock_mono_ns() + REFUSAL_LISTED_NS);
-        outcome_low_space(out, e->text);
+        if (e->code == ERR_LOW_SPACE) {
+            outcome_low_space(out, e->text);
+        } else {
+            outcome_fail(out, e->code, e->text);
+        }
         return;
     }
     log_line(LOG_ERROR, "artifact", "upload %.8s: %s", id, e->text);

@@ -158,6 +158,26 @@ static int open_final(struct concat *c, struct upload **u, struct err *e)
     return upload_open_new(a->uploads, &c->declared, u, e);
 }
 
+/* The parts stay on the disk while they are joined. One that is listed twice is stored once. */
+static int check_capacity(const struct concat *c, struct err *e)
+{
+    const struct upload_info *info = &c->declared;
+    const struct op *op = c->op;
+    uint64_t bytes =
+        info->size * (1 + copies_needed(op->a->options.data, op->merges, op->directory));
+
+    for (unsigned i = 0; i < info->parts.count; i++) {
+        unsigned first = 0;
+        while (strcmp(info->parts.id[first], info->parts.id[i]) != 0) {
+            first++;
+        }
+        if (first == i) {
+            bytes += (i + 1 < info->parts.count ? c->offset[i + 1] : info->size) - c->offset[i];
+        }
+    }
+    return room_check_capacity(&op->a->room, bytes + ROOM_OTHER_BYTES, e);
+}
+
 static void assemble(struct concat *c)
 {
     struct op *op = c->op;
@@ -166,7 +186,7 @@ static void assemble(struct concat *c)
 
     postpone_expiry(c);
     room_forget(&op->a->room, c->declared.id);
-    if (op_reserve(op, &c->declared, c->declared.size, &e) != 0) {
+    if (check_capacity(c, &e) != 0 || op_reserve(op, &c->declared, c->declared.size, &e) != 0) {
         outcome_no_room(&op->out, c->declared.id, &e);
         return;
     }

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "files/ingest/same_disk.h"
+#include "files/package/delivery_listing.h"
 #include "files/package/delivery_plan.h"
 #include "files/package/delivery_reader.h"
 #include "files/package/given_up.h"
@@ -14,14 +15,20 @@
 #include "store/sql.h"
 
 #define FIRST_SCHEMA_WITH_MERGING 3
+#define COPIES_MAX                2
 
-static const char waiting_sql[] = "SELECT bytes, project, 1 FROM packaging WHERE artifacts > 0";
+static const char waiting_sql[] =
+    "SELECT bytes, project, artifacts FROM packaging WHERE artifacts > 0";
 static const char unbuilt_sql[] = "SELECT size_bytes, project, packager = 'mergewarc'"
                                   " FROM packages WHERE state IN ('building', 'blocked')";
 static const char unsent_sql[] =
     "SELECT p.size_bytes, iif(json_valid(p.plan), p.plan ->> 'directory', '')"
     " FROM deliveries d CROSS JOIN packages p USING (package_id)"
     " WHERE d.state IN ('pending', 'sending', 'retry_wait', 'parked') AND d.sink = 'directory'";
+/* Packages that are being delivered, or that await the end of a retention. */
+#define OUTGOING_SQL                                                                       \
+    "SELECT bytes, packages FROM listing_totals WHERE state NOT IN ('verified', 'parked')" \
+    " UNION ALL SELECT unpurged_bytes, unpurged FROM counters"
 
 static bool packages_on_data_disk(const char *data)
 {
@@ -43,6 +50,7 @@ unsigned copies_needed(const char *data, bool merges, struct slice directory)
 struct settings {
     char project[UPLOAD_PROJECT_MAX + 1];
     bool merges, local_destination;
+    uint64_t target; /* 0 unless the project is known to merge */
 };
 
 static struct settings settings_of(const char *data, struct slice project, struct buf *cache)
@@ -63,6 +71,7 @@ static struct settings settings_of(const char *data, struct slice project, struc
     } else { /* settings that cannot be read may need both copies */
         s.merges = s.local_destination = r != ERR_NOT_FOUND;
     }
+    s.target = r == 0 && s.merges ? sink.package_target : 0;
     delivery_reader_take(s.project, sizeof s.project, project);
     buf_put(cache, &s, sizeof s);
     return s;
@@ -75,12 +84,24 @@ unsigned copies_of_project(const char *data, struct slice project, struct buf *c
     return number_of_copies(data, s.merges, s.local_destination);
 }
 
-void copies_add(struct room_pending *sum, unsigned copies, uint64_t size)
+static void copies_add(struct room_pending *sum, unsigned copies, uint64_t size)
 {
     if (copies > 0) {
         sum->bytes += copies * size + ROOM_OTHER_BYTES;
         sum->inodes += ROOM_INODES;
     }
+}
+
+/* An upper bound, so that in doubt a remainder waits. */
+static void add_outgoing(struct room_pending *sum, uint64_t size, uint64_t count)
+{
+    sum->outgoing_bytes += (1 + COPIES_MAX) * size + count * ROOM_OTHER_BYTES;
+}
+
+void copies_add_new(struct room_pending *sum, unsigned copies, uint64_t size)
+{
+    copies_add(sum, copies, size);
+    add_outgoing(sum, size, 1);
 }
 
 void unindexed_add(struct unindexed *list, const char *id)
@@ -107,6 +128,36 @@ struct count {
 static int check_stop(const struct count *c, struct err *e)
 {
     return atomic_load(&c->counter->stop) ? err_set(e, ERR_NOT_READY, "the server is stopping") : 0;
+}
+
+static int count_waiting(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct count *c = ctx;
+    struct settings s = settings_of(c->counter->data, db_column(row, 1), &c->settings);
+    unsigned copies = number_of_copies(c->counter->data, true, s.local_destination);
+    uint64_t size = (uint64_t)sqlite3_column_int64(row, 0);
+    uint64_t files = (uint64_t)sqlite3_column_int64(row, 2);
+
+    copies_add(&c->sum, copies, size);
+    if (size >= s.target) { /* any refusal starts a full package */
+        add_outgoing(&c->sum, size, files);
+    } else {
+        c->sum.remainder_bytes += (1 + copies) * size + ROOM_OTHER_BYTES;
+        c->sum.remainder_inodes += files * ROOM_INODES;
+        if (size > c->sum.largest_remainder) {
+            c->sum.largest_remainder = size;
+        }
+    }
+    return check_stop(c, e);
+}
+
+static int count_outgoing(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct count *c = ctx;
+
+    add_outgoing(&c->sum, (uint64_t)sqlite3_column_int64(row, 0),
+                 (uint64_t)sqlite3_column_int64(row, 1));
+    return check_stop(c, e);
 }
 
 static int count_unbuilt(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -139,12 +190,13 @@ static int read_index_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return 0;
 }
 
-static int count_indexed(struct count *c, struct sqlite3 *db, struct err *e)
+static int count_indexed(struct count *c, struct sqlite3 *db, int64_t version, struct err *e)
 {
     int r = db_prepare(db, "SELECT 1 FROM artifacts WHERE object_id = ?1", &c->is_indexed, e);
 
     r = r != 0 ? r : sql_each(db, "SELECT id FROM feed", NULL, read_index_id, c, e);
-    r = r != 0 ? r : sql_each(db, waiting_sql, NULL, count_unbuilt, c, e);
+    r = r != 0 ? r : sql_each(db, waiting_sql, NULL, count_waiting, c, e);
+    r = r != 0 ? r : sql_each(db, LISTING_QUERY(version, OUTGOING_SQL), NULL, count_outgoing, c, e);
     r = r != 0 ? r : sql_each(db, unbuilt_sql, NULL, count_unbuilt, c, e);
     return r != 0 ? r : sql_each(db, unsent_sql, NULL, count_unsent, c, e);
 }
@@ -174,8 +226,8 @@ static int count_if_unindexed(struct count *c, const char *id)
     }
     unindexed_add(&c->unindexed, id); /* also after a read error, for the next count */
     if (r == 0) {
-        copies_add(&c->sum, copies_of_project(data, slice_cstr(info.project), &c->settings),
-                   receipt.size_bytes);
+        copies_add_new(&c->sum, copies_of_project(data, slice_cstr(info.project), &c->settings),
+                       receipt.size_bytes);
     }
     return 0;
 }
@@ -231,7 +283,7 @@ int copies_count(struct copies_counter *counter, struct room_pending *out, struc
     int r = delivery_reader_begin(counter->data, &db, &version, e);
 
     if (r == 0 && version >= FIRST_SCHEMA_WITH_MERGING) {
-        r = count_indexed(&c, db, e);
+        r = count_indexed(&c, db, version, e);
     }
     if (r == 0 && (counter->unindexed.incomplete || strcmp(c.index_id, counter->index_id) != 0)) {
         r = count_all_uploads(&c);

@@ -17,7 +17,8 @@
 unsigned copies_needed(const char *data, bool merges, struct slice directory);
 /* The same by a project's stored settings. `cache` saves rereading them; the caller frees it. */
 unsigned copies_of_project(const char *data, struct slice project, struct buf *cache);
-void copies_add(struct room_pending *sum, unsigned copies, uint64_t size);
+/* Adds a file that is not in the index yet. */
+void copies_add_new(struct room_pending *sum, unsigned copies, uint64_t size);
 
 /* Accepted files that the delivery process may not have indexed yet. */
 struct unindexed {
@@ -33,7 +34,7 @@ struct copies_counter {
     struct unindexed unindexed; /* a count removes the files that it finds in the index */
     char index_id[17];          /* changes when the index is rebuilt */
 };
-/* Counts the copies of all accepted files, at one moment of the index. */
+/* Counts the space of all accepted files, at one moment of the index. */
 int copies_count(struct copies_counter *counter, struct room_pending *out,
                  struct err *e) MUST_CHECK;
 

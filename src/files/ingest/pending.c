@@ -68,8 +68,8 @@ void pending_add(struct pending *p, const struct upload_info *info)
         cond_broadcast(&p->changed); /* ends the idle pause */
     }
     unindexed_add(&p->recent_files, info->id);
-    copies_add(&p->recent, copies, info->size);
-    copies_add(&p->total, copies, info->size);
+    copies_add_new(&p->recent, copies, info->size);
+    copies_add_new(&p->total, copies, info->size);
     room_set_pending(p->room, p->total);
     mutex_unlock(&p->lock);
 }
@@ -94,8 +94,10 @@ static int recount(struct pending *p, struct err *e)
     mutex_lock(&p->lock);
 
     if (r == 0) {
-        p->total.bytes = counted.bytes + p->recent.bytes;
-        p->total.inodes = counted.inodes + p->recent.inodes;
+        p->total = counted;
+        p->total.bytes += p->recent.bytes;
+        p->total.inodes += p->recent.inodes;
+        p->total.outgoing_bytes += p->recent.outgoing_bytes;
         room_set_pending(p->room, p->total);
     }
     p->first_count_deadline_ns = 0;

@@ -112,13 +112,63 @@ static uint64_t largest_bytes(const struct room_share *s)
 static void update_reserve(const struct room *r)
 {
     disk_reserve_set_files((struct file_reserve){.bytes = r->promised + r->pending.bytes,
-                                                 .refused_at = r->refused_at});
+                                                 .refused_at = r->refused_at,
+                                                 .flush_bytes = r->flush_bytes});
 }
 
-static void note_refusal(struct room *r)
+static void note_refusal(struct room *r, uint64_t bytes)
 {
     r->refused_at = (int64_t)(os_clock_real_ms() / 1000);
+    if (r->wanted_bytes == 0 || bytes <= r->wanted_bytes) {
+        r->wanted_bytes = bytes;
+        r->wanted_ms = os_clock_mono_ns() / NS_PER_MS;
+    }
     update_reserve(r);
+}
+
+static uint64_t excess(uint64_t a, uint64_t b)
+{
+    return a > b ? a - b : 0;
+}
+
+/* What uploads in progress must leave free. */
+static uint64_t kept_bytes(const struct room *r, const struct os_disk *disk)
+{
+    return room_floor(r->min_free_bytes, disk->bytes) + r->pending.bytes;
+}
+
+static uint64_t missing_inodes(const struct room *r, const struct os_disk *disk, uint64_t uploads)
+{
+    struct disk_reserve reserve;
+    disk_reserve_read(&reserve);
+    uint64_t needed = greater(room_least_inodes(disk->inodes), disk_reserve_inode_floor(&reserve)) +
+                      r->pending.inodes + uploads * ROOM_INODES;
+    return disk->inodes > 0 ? excess(needed, disk->free_inodes) : 0;
+}
+
+/* An undersized package can be permanent, so one is requested only if remainders keep a refused
+ * upload out and nothing else will make room. Other uploads' reservations are left out, because
+ * those uploads may yet fill the package. */
+static void decide_flush(struct room *r)
+{
+    const struct room_pending *files = &r->pending;
+    struct os_disk disk;
+
+    r->flush_bytes = 0;
+    if (r->wanted_bytes == 0 || os_disk(r->data, &disk) != 0) {
+        return;
+    }
+    uint64_t bytes = excess(kept_bytes(r, &disk) + r->wanted_bytes, disk.free_bytes);
+    uint64_t inodes = missing_inodes(r, &disk, 1);
+    bool blocked = bytes <= files->remainder_bytes && inodes <= files->remainder_inodes;
+    bool may_clear = files->outgoing_bytes > 0 && files->outgoing_bytes >= bytes;
+    bool client_left = os_clock_mono_ns() / NS_PER_MS - r->wanted_ms >= r->idle_ms;
+
+    if ((bytes == 0 && inodes == 0) || client_left) {
+        r->wanted_bytes = 0;
+    } else if (blocked && !may_clear) {
+        r->flush_bytes = files->largest_remainder;
+    }
 }
 
 /* Capped far above any disk's size, so that sums cannot overflow. */
@@ -282,26 +332,46 @@ static int admit_one_more(const struct room *r, const struct room_promise *p, bo
     return 0;
 }
 
-/* Whether p, which has nothing yet, can be promised so much. */
-static int admit(struct room *r, const struct room_promise *p, uint64_t stored, uint64_t bytes,
-                 bool shares, struct err *e)
+static int read_disk(const struct room *r, struct os_disk *disk, struct err *e)
 {
-    struct os_disk disk;
-    int result = os_disk(r->data, &disk);
+    int result = os_disk(r->data, disk);
     if (result < 0) {
         (void)err_os(e, result, "statfs", r->data);
         return e->code = ERR_IO;
     }
-    struct disk_reserve reserve;
-    disk_reserve_read(&reserve);
-    uint64_t least = room_floor(r->min_free_bytes, disk.bytes) + r->pending.bytes;
-    uint64_t all = disk.free_bytes > least ? disk.free_bytes - least : 0;
-    uint64_t inodes = greater(room_least_inodes(disk.inodes), disk_reserve_inode_floor(&reserve)) +
-                      r->pending.inodes + (uint64_t)r->count * ROOM_INODES;
+    return 0;
+}
+
+static int check_capacity(const struct room *r, const struct os_disk *disk, uint64_t bytes,
+                          struct err *e)
+{
+    uint64_t capacity = excess(disk->bytes, room_floor(r->min_free_bytes, disk->bytes));
+    if (bytes <= capacity || capacity == 0) { /* a server that admits nothing has no size limit */
+        return 0;
+    }
+    return err_set(e, ERR_MAX_SIZE_EXCEEDED,
+                   "the upload can never fit on this server: it needs %llu bytes, including any "
+                   "copies on the data disk, and that disk holds %llu above min_free_bytes and "
+                   "the disk reserve",
+                   (unsigned long long)bytes, (unsigned long long)capacity);
+}
+
+/* Whether p, which has nothing yet, can be promised so much. Without `shares`, the upload was
+ * admitted at this size before, and is never refused for good. */
+static int admit(struct room *r, const struct room_promise *p, uint64_t stored, uint64_t bytes,
+                 bool shares, struct err *e)
+{
+    struct os_disk disk;
+    int result = read_disk(r, &disk, e);
+    if (result != 0) {
+        return result;
+    }
+    uint64_t all = excess(disk.free_bytes, kept_bytes(r, &disk));
     if (bytes > all || r->promised > all - bytes) {
-        if (bytes <= disk.bytes) { /* otherwise no delivery can make room for it */
-            note_refusal(r);
+        if (shares && check_capacity(r, &disk, stored + bytes, e) != 0) {
+            return e->code;
         }
+        note_refusal(r, bytes);
         return err_set(
             e, ERR_LOW_SPACE,
             "this server has too little free space: the upload needs %llu bytes%s, %llu "
@@ -311,9 +381,12 @@ static int admit(struct room *r, const struct room_promise *p, uint64_t stored, 
             (unsigned long long)all, (unsigned long long)r->pending.bytes,
             (unsigned long long)r->promised);
     }
-    if (disk.inodes > 0 && disk.free_inodes < inodes) {
-        note_refusal(r);
+    if (missing_inodes(r, &disk, r->count) > 0) {
+        note_refusal(r, bytes);
         return short_of(e, "this server's file system is running out of inodes");
+    }
+    if (bytes >= r->wanted_bytes) {
+        r->wanted_bytes = 0;
     }
     if (shares && !within(p->share[0], stored + bytes, stored + all, r->project_percent)) {
         return short_of(e, "this project's uploads have used their share of the free space "
@@ -353,6 +426,13 @@ static int take(struct room *r, const char *id, const struct room_owner *owner, 
     }
     *out = p;
     return 0;
+}
+
+int room_check_capacity(const struct room *r, uint64_t bytes, struct err *e)
+{
+    struct os_disk disk;
+    int result = read_disk(r, &disk, e);
+    return result != 0 ? result : check_capacity(r, &disk, bytes, e);
 }
 
 int room_take(struct room *r, const struct room_owner *owner, uint64_t bytes,
@@ -518,8 +598,10 @@ void room_publish(struct room *r, bool refused)
     mutex_lock(&r->lock);
     expire(r);
     if (refused) {
-        note_refusal(r);
+        note_refusal(r, ROOM_OTHER_BYTES); /* its size is not known */
     }
+    decide_flush(r);
+    update_reserve(r);
     mutex_unlock(&r->lock);
     disk_reserve_publish_files();
 }

@@ -37,9 +37,13 @@ TAILQ_HEAD(room_list, room_promise);
 LIST_HEAD(room_chain, room_promise);
 LIST_HEAD(room_shares, room_share);
 
-/* What the copies of accepted files still need. */
+/* The space of accepted files. A remainder is a project's files that wait for a merge and are too
+ * few to fill a package. */
 struct room_pending {
-    uint64_t bytes, inodes;
+    uint64_t bytes, inodes;                     /* what their copies still need */
+    uint64_t remainder_bytes, remainder_inodes; /* what remainders hold, with their copies */
+    uint64_t largest_remainder;                 /* the size of its files */
+    uint64_t outgoing_bytes; /* the most that deliveries and retentions will free by themselves */
 };
 
 struct room {
@@ -50,7 +54,10 @@ struct room {
     uint64_t idle_ms;                          /* ROOM_IDLE_MS */
     uint64_t promised;                         /* of all */
     struct room_pending pending;
-    int64_t refused_at; /* see struct file_reserve */
+    int64_t refused_at;    /* see struct file_reserve */
+    uint64_t flush_bytes;  /* likewise */
+    uint64_t wanted_bytes; /* by the smallest refused upload that does not fit yet; 0: none */
+    uint64_t wanted_ms;    /* when it last asked; it is forgotten after idle_ms */
     unsigned count;
     struct room_list idle; /* nobody is on them; the one that is idle longest is the first */
     struct room_chain chain[ROOM_BUCKETS]; /* of those that have an id */
@@ -83,8 +90,11 @@ uint64_t room_floor(uint64_t min_free_bytes, uint64_t disk_bytes);
 /* The inodes that are to stay free on it. */
 uint64_t room_least_inodes(uint64_t inodes);
 
+/* ERR_MAX_SIZE_EXCEEDED if an upload that needs `bytes` in all would not fit on the empty disk. */
+int room_check_capacity(const struct room *r, uint64_t bytes, struct err *e) MUST_CHECK;
 /* Promises `bytes` to an upload that has no id yet; whoever holds *out tells how it goes on.
- * ERR_LOW_SPACE: e->text says what is short. ERR_IO: the file system cannot be asked. */
+ * ERR_LOW_SPACE: e->text says what is short. ERR_MAX_SIZE_EXCEEDED: it can never fit.
+ * ERR_IO: the file system cannot be asked. */
 int room_take(struct room *r, const struct room_owner *owner, uint64_t bytes,
               struct room_promise **out, struct err *e) MUST_CHECK;
 /* The same for a known upload, which may have its promise still. It has been within its shares

@@ -53,6 +53,7 @@ struct delivery_merge_rule {
     int64_t max_wait_ms;
     uint64_t intake_bytes; /* the most that the disk can still accept; 0: no limit is known */
     int64_t refused_at;    /* when uploads last lacked space; 0: never */
+    uint64_t flush_bytes;  /* a remainder of this size or more stops waiting; 0: none does */
 };
 /* The least project after the given one ("": the first) with artifacts that wait; "": none. */
 int delivery_index_waiting(struct delivery_index *ix, const char *after,

@@ -7,8 +7,8 @@
  * target or the target is reached, the first always; DELIVERY_MEMBERS_MAX of them end it as the
  * target does. At most so many rows are read, whatever waits, and only when it is time.
  *
- * Waiting files hold disk space. So the project also drains if the trigger no longer fits, and once
- * an upload has been refused, the files from before it stop waiting.
+ * Waiting files hold disk space. So the project also drains if the trigger no longer fits, or once
+ * an upload has been refused. Whether a remainder must go too is decided in ingest/room.c.
  *
  * An artifact waits, or is in one package, never both:
  *
@@ -31,7 +31,6 @@
 #include "files/package/delivery_index_internal.h"
 #include "files/package/delivery_reader.h"
 #include "files/package/package_load.h"
-#include "store/sql.h"
 
 #define IDENTITY_GROUP 500u
 /* Artifacts cannot be from later than so much: a clock was wrong, and nobody waits for it. */
@@ -166,18 +165,6 @@ static int64_t wait_ends_ms(const struct waiting *w, const struct delivery_merge
     return from_ms > INT64_MAX - rule->max_wait_ms ? INT64_MAX : from_ms + rule->max_wait_ms;
 }
 
-/* 1 if the project has a package that is queued or being sent, 0 if not, or an error. */
-static int is_delivering(struct delivery_index *ix, const char *project, struct err *e)
-{
-    int64_t found = 0;
-    int r = sql_numbers(ix->db,
-                        "SELECT 1 FROM listing_totals WHERE project = ?1"
-                        " AND state IN ('pending', 'sending') LIMIT 1",
-                        SQL_ARGS(SQL_TEXT(slice_cstr(project))), &found, e);
-
-    return r < 0 ? r : (int)found;
-}
-
 static int choose_merged(struct delivery_index *ix, const char *project,
                          const struct delivery_merge_rule *rule, int64_t now_ms, unsigned *made,
                          int64_t *due_ms, struct err *e)
@@ -197,13 +184,8 @@ static int choose_merged(struct delivery_index *ix, const char *project,
     w.draining = (w.draining || w.bytes >= rule->trigger || refused || unreachable) &&
                  w.bytes >= rule->target;
     *due_ms = wait_ends_ms(&w, rule, now_ms);
-    if (refused && !w.draining) {
-        /* An undersized package goes last, or a receiver that is always full would make many. */
-        int delivering = is_delivering(ix, project, e);
-        if (delivering < 0) {
-            return delivering;
-        }
-        *due_ms = delivering == 0 ? now_ms : *due_ms;
+    if (refused && rule->flush_bytes != 0 && w.bytes >= rule->flush_bytes) {
+        *due_ms = now_ms;
     }
     until_ms = *due_ms;
     if (w.draining || *due_ms <= now_ms) {

@@ -380,8 +380,9 @@ def test_T19_lengths_beyond_32_bits(own):
     disk = os.statvfs(world.data)
     for length, want in LENGTHS.items():
         answer = world.post(world.creation(length))
-        if want == 201 and answer.status == 429:  # (exact beyond any disk: unit test_artifact_promises)
-            answer.fits(429, "low_space")
+        if want == 201 and answer.status in (413, 429):  # (exact beyond any disk: unit test_artifact_promises)
+            answer.fits(answer.status, "low_space" if answer.status == 429 else "max_size_exceeded")
+            assert answer.status == 429 or b"can never fit" in answer.body
             assert int(length) > disk.f_bavail * disk.f_frsize / 4, length
             continue
         if want != 201:

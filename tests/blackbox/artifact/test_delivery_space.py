@@ -1,10 +1,11 @@
 """A file is accepted only with room for the copies that its delivery writes to the data disk."""
+import functools
 import os
 import re
 import shutil
 
 import pytest
-from artifact_world import ENV
+from artifact_world import BODY, ENV, TUS
 from disk_site import DISK_MIB, MIB, DiskSite, merging, warc  # noqa: F401 (small_disk reads DISK_MIB)
 from test_full_disk import run, small_disk  # noqa: F401 (a fixture)
 from waiting import wait_for
@@ -114,19 +115,103 @@ def test_inodes_are_reserved_too(site):
     site.wait_delivered(*ids)
 
 
-def test_an_undersized_package_waits_only_until_an_upload_is_refused(site):
-    project = site.project(*merging(), local=False)
-    site.leave(30)
-    ids = [site.upload(project, 3) for _ in range(3)]
-    assert not site.create(project, {"Upload-Length": str(1024 * MIB)})  # can never fit
+@pytest.mark.parametrize("local,merges", [(False, False), (True, False), (True, True)])
+def test_an_upload_that_can_never_fit_with_its_copies_gets_413(site, local, merges):
+    project, times = site.project(*merging() * merges, local=local), 1 + local + merges
+    site.leave(10)
+    capacity = DISK_MIB * MIB - (shutil.disk_usage(site.disk).free - site.spare_bytes())
+    assert not site.create(project, {"Upload-Length": str(capacity // times - MIB)})  # 429: it could fit later
+    size, deferred = capacity // times + MIB, site.create(project, {"Upload-Defer-Length": "1"})
+    for method, path, headers in (("POST", f"?project={project}", TUS),
+                                  ("PATCH", deferred, {**BODY, "Upload-Offset": "0"})):
+        response = site.server.request(method, f"/files/{path}", b"", {**headers, "Upload-Length": str(size)})
+        assert response.status == 413 and "retry-after" not in response.headers
+        assert f"needs {size * times + 32768} bytes" in response.body.decode()
+    assert site.patch(deferred, warc(1), headers={"Upload-Length": str(len(warc(1)))})
+
+
+def test_parts_count_toward_413_and_an_admitted_upload_never_gets_it(site):
+    local, remote, content = site.project(), site.project(local=False), warc(8)
+    admitted = site.create(local, {"Upload-Length": str(40 * MIB)})
+    part = site.create(remote, {"Upload-Length": str(len(content)), "Upload-Concat": "partial"})
+    assert site.patch(part, content)
+    restart(site, "--min-free-bytes", f"{DISK_MIB - 44}MiB")
+    assert not site.patch(admitted, b"x")
+    for times, status in (4, 429), (5, 413):
+        headers = {**TUS, "Upload-Concat": "final;" + " ".join([f"/files/{part}"] * times)}
+        assert site.server.request("POST", f"/files/?project={remote}", b"", headers).status == status
+
+
+def remainders(site):
+    return {project: row["artifacts"] for project, row in site.waiting().items()}
+
+
+def remainders_after_refusal(site, project, mib, expected):
+    """Lets the server act on a refused upload. Other refused uploads must be larger."""
+    wait_for(lambda: remainders(site) == expected, lambda: remainders(site))
+    note, refusals = site.server.data / "reserve/files", set()
+
+    def published_three_times():
+        assert not site.create(project, {"Upload-Length": str(mib * MIB)})
+        refusals.update(note.read_text().split()[1:2] if note.exists() else [])
+        return len(refusals) > 2
+    wait_for(published_three_times)
+    # A new file makes the delivery process look at every merging project.
+    site.wait_delivered(site.upload(site.project(*merging("1KiB", "1KiB"), local=False), 0.01))
+    return remainders(site)
+
+
+def test_only_the_remainder_that_blocks_an_upload_is_sent_early(site):
+    small, large = (site.project(*merging("1GiB"), "--retention", "1s", local=False) for _ in range(2))
+    plain = site.project("--retention", "1h", local=False)
     site.cli("sinks", "resume")
+    site.leave(24)
+    site.wait_delivered(site.upload(plain, 0.01))  # its retention will free too little
+    assert site.upload(small, 0.01)
+    ids, both = [site.upload(large, 3) for _ in range(3)], {small: 1, large: 3}
+    assert remainders_after_refusal(site, plain, 30, both) == both  # it would not fit without them either
+    assert site.begin(plain, 3)
+    assert remainders_after_refusal(site, plain, 4, both) == both  # only an upload in progress is in its way
+    wait_for(lambda: site.upload(small, 8))
+    assert all(map(site.is_delivered, ids))
+    wait_for(lambda: remainders(site) == {small: 2})
+
+
+def test_remainders_wait_while_a_delivery_or_a_retention_will_make_room(site):
+    busy, other = (site.project(*merging(), "--retention", "1h", local=False) for _ in range(2))
+    site.destinations[busy].rmdir()
+    site.destinations[busy].touch()
+    site.cli("sinks", "resume")
+    site.leave(28)
+    assert site.upload(other, 3)
+    ids, both = [site.upload(busy, 3) for _ in range(3)], {busy: 1, other: 1}
+    assert remainders_after_refusal(site, other, 3, both) == both
+    site.destinations[busy].unlink()
+    site.destinations[busy].mkdir()
+    site.cli("park", "retry", "--all", "--waiting")
     wait_for(lambda: sum(map(site.is_delivered, ids)) == 2)
-    site.cli("sinks", "pause")
-    assert site.status()["artifacts"]["delivery"]["packaging"][0]["artifacts"] == 1
-    assert not site.upload(project, 8)
-    restart(site)
+    assert remainders_after_refusal(site, other, 3, both) == both
+    site.cli("project", "set", busy, "--retention", "1s")
+    wait_for(lambda: site.upload(other, 3))
+    wait_for(lambda: remainders(site) == {busy: 1, other: 2})
+
+
+def test_a_remainder_that_holds_the_last_inodes_is_sent_early(site):
+    project = site.project(*merging(), "--retention", "1s", local=False)
+    site.leave(60)
+    assert run("mount", "-o", "remount,nr_inodes=800", str(site.disk)).returncode == 0
     site.cli("sinks", "resume")
+    ids = [site.upload(project, 0.001) for _ in range(10)]
+    wait_for(lambda: site.status()["disk"]["file_reserve_bytes"] < 65536, "the files to count as one package")
+    for number in range(os.statvfs(site.disk).f_favail - 200):
+        (site.disk / str(number)).touch()
+    while id := site.begin(project, 0.001):
+        assert site.server.request("DELETE", f"/files/{id}", headers=TUS).status == 204
+        (site.disk / id).touch()
+    (site.disk / "one more").touch()  # in case a temporary file caused that refusal
+    assert not site.begin(project, 0.001) and "inodes" in site.problems()["uploads_no_space"]
     site.wait_delivered(*ids)
+    wait_for(lambda: site.upload(project, 0.001), site.problems)
 
 
 def test_a_merge_may_use_the_last_twentieth_of_the_disk(site):
@@ -172,3 +257,19 @@ def test_park_identity_takes_a_file_out_of_a_package_that_lacks_space(site):
     wait_for(lambda: "files_failing" in site.problems())
     site.cli("park", "identity", id)
     site.wait_delivered(id)
+
+
+@pytest.mark.slow
+def test_two_projects_on_a_receiver_that_is_always_full_make_only_full_packages(site):
+    projects = [site.project(*merging("4MiB", "4MiB"), "--retention", "6s", local=False) for _ in range(2)]
+    site.cli("sinks", "resume")
+    site.leave(26)
+    for project in projects * 80:
+        wait_for(functools.partial(site.upload, project, 0.25))
+    assert site.server.metric("tallyman_artifact_low_space_total") > 0
+
+    def files_per_package():
+        return [path.stat().st_size // len(warc(0.25)) for path in site.workdir.glob("files*/*/*.warc.zst")]
+    wait_for(lambda: sum(files_per_package()) + sum(remainders(site).values()) == 160
+             and len(files_per_package()) >= 10)
+    assert files_per_package() == [15] * 10

@@ -17,11 +17,11 @@ def test_a_single_upload_may_exceed_its_share_and_refusals_are_listed(make_serve
                          env=ENV)
     files = Artifacts(server, workdir)
     large = shutil.disk_usage(workdir).free // 10
-    for size, setting in ((10, None), (large, None), (10, None), (large, "upload_share_project"),
-                          (1 << 50, "min_free_bytes")):
+    for size, status, setting in ((10, 201, None), (large, 201, None), (10, 201, None),
+                                  (large, 429, "upload_share_project"), (1 << 50, 413, "min_free_bytes")):
         file = files.new(b"x")
         response = files.ask(file, "POST", headers={**TUS, **file.creation(), "Upload-Length": str(size)})
-        assert response.status == (429 if setting else 201)
+        assert response.status == status
         if setting:
             assert setting in response.body.decode() and setting in details(server, "uploads_no_space")
 

@@ -3,7 +3,8 @@
 Random steps run until an upload is refused. Then three things must hold:
 
 1. Capture has worked after every step.
-2. Every accepted file is delivered unless it was deleted, although nobody makes room.
+2. Every accepted file is delivered unless it was deleted, although nobody makes room. Only a remainder below
+   its project's target may wait for package_max_wait, and only if it does not block the refused upload.
 3. Once the data is deleted or has expired, uploads and both kinds of backup work again.
 
 Only the model removes delivered copies, and a failed backup leaves the last one intact.
@@ -27,6 +28,7 @@ SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "3 4 5 18").split()]
 SIZES_MIB = 0.05, 1, 3, 8
 ROOM_MIB = 64
 STEPS = 25
+METADATA_BYTES = 32768  # reserved for each upload
 
 
 class Model:
@@ -38,16 +40,20 @@ class Model:
         self.consumed = {}    # project -> bytes that the consumer has removed
         self.collected = set()  # the folders that it has removed
         self.unfinished = []  # (project, ID, size in MiB)
-        self.refused = False
+        self.stored_times = {}  # project -> how often each of its files is on the data disk
+        self.targets_mib = {}  # project -> its package target, or 0
+        self.refused = None   # (project, size in MiB) of the last upload, if it was refused
         for _ in range(rng.randint(1, 2)):
             self.add_project()
         self.outgrows = rng.random() < 0.6
 
     def add_project(self):
-        options = self.rng.choice([(), (), merging(trigger="8MiB"), merging(), merging(target="1GiB")])
+        target, trigger = self.rng.choice([(0, ""), (0, ""), (8, "8MiB"), (8, "1TiB"), (1024, "1TiB")])
+        options = merging(f"{target}MiB", trigger) if target else ()
         local = self.rng.random() < 0.5
         project = self.site.project("--consumers-remove", *options, local=local)
         self.files[project], self.consumed[project] = {}, 0
+        self.targets_mib[project], self.stored_times[project] = target, 1 + local + bool(target)
         print(project, "on the data disk" if local else "on another disk", *options)
 
     def any_project(self):
@@ -75,7 +81,7 @@ class Model:
     def begin_upload(self):
         project, mib = self.any_project(), self.rng.choice(SIZES_MIB)
         id = self.site.begin(project, mib)
-        self.refused = id is None
+        self.refused = None if id else (project, mib)
         if id:
             self.unfinished.append((project, id, mib))
         return project, mib, id
@@ -184,12 +190,30 @@ class Model:
         self.upload_until_refused()
 
     def upload_until_refused(self):
-        self.refused = False
+        self.refused = None
         while not self.refused:
             self.run(self.upload)
 
+    def only_harmless_remainders_wait(self):
+        """Retries the refused upload, as its client would."""
+        project, mib = self.refused
+        if id := self.site.begin(project, mib):
+            assert self.site.server.request("DELETE", f"/files/{id}", headers=TUS).status == 204
+            return True
+        waiting = self.site.waiting()
+        undelivered = sum(not self.site.is_delivered(id) for files in self.files.values() for id in files)
+        # Their copies are not written yet, so only the files themselves would add to the free space.
+        room_without_them = self.site.spare_bytes() + sum(row["bytes"] for row in waiting.values())
+        return (undelivered == sum(row["artifacts"] for row in waiting.values())
+                and all(row["bytes"] < self.targets_mib[name] * MIB for name, row in waiting.items())
+                and (not waiting or room_without_them < len(warc(mib)) * self.stored_times[project] + METADATA_BYTES))
+
     def deliver(self):
         self.run(self.resume)
+        wait_for(self.only_harmless_remainders_wait, self.site.waiting)
+        print("still waiting:", self.site.waiting())
+        for project in filter(self.targets_mib.get, self.files):
+            self.site.cli("project", "set", project, "--package-max-wait", "1s")
         for files in self.files.values():
             self.site.wait_delivered(*files)
         self.site.capture()

@@ -51,12 +51,19 @@ class DiskSite:
         self.cli("project", "create", name, "--directory", self.destinations[name], "--no-require-checksum", *options)
         return name
 
+    def spare_bytes(self):
+        """What uploads and backups have left, apart from reservations."""
+        return shutil.disk_usage(self.disk).free - self.status()["disk"]["reserve_bytes"] - MARGIN
+
+    def waiting(self):
+        """The status of the files that wait for a merge, by project."""
+        return {row["project"]: row for row in self.status()["artifacts"]["delivery"]["packaging"]}
+
     def leave(self, mib):
         """Resizes another program's file until uploads and backups have that much left, apart from reservations."""
         wait_for((self.server.data / "reserve/space").exists)
         with open(self.disk / "filler", "ab") as filler:
-            spare = shutil.disk_usage(self.disk).free - self.status()["disk"]["reserve_bytes"] - MARGIN
-            size = max(1, filler.tell() + spare - int(mib * MIB))
+            size = max(1, filler.tell() + self.spare_bytes() - int(mib * MIB))
             filler.truncate(size)
             os.posix_fallocate(filler.fileno(), 0, size)
 
