@@ -14,6 +14,7 @@
 SQL_FILE(analyses_sql, "src/api/reports/analyses.sql");
 
 #define STEPS_MAX               10
+#define EVENTS_MAX              20
 #define TREND_INTERVALS_MAX     1000
 #define RETENTION_INTERVALS_MAX 100
 #define VALUES_MAX              40           /* of a statement */
@@ -39,8 +40,10 @@ struct writer {
     bool first_is_view, last_is_view; /* of the event names so far */
     const char *session_value;        /* the SQL of a breakdown by the session's origin, or NULL */
     struct buf value, profile_value, summed, conditions;
-    struct buf choice;  /* the condition of a list of persons; empty for a report */
-    struct buf matches; /* the events of a part that have one of the names */
+    struct buf choice;              /* the condition of a list of persons; empty for a report */
+    struct buf matches;             /* the events of a part that have one of the names */
+    struct slice names[EVENTS_MAX]; /* a trend's event or events */
+    size_t name_count;
 };
 
 /* Their names in {{event aliases}}, which are also those of the session table's columns. */
@@ -157,21 +160,75 @@ static void put_name(struct buf *sql, enum source source, struct slice name)
     buf_put_cstr(sql, "))");
 }
 
-static void put_event(struct writer *w, struct slice name)
+/* The name of a Segment page call can be its path. */
+static bool hides_paths_in_names(const struct call *call)
+{
+    return caller_is_viewer(call->caller) && call_project(call)->page_groups != NULL;
+}
+
+static void note_name(struct writer *w, struct slice name)
 {
     w->may_match_errors |= name.ptr == NULL || slice_eq(name, SLICE("$exception"));
+    buf_put_cstr(&w->matches, w->matches.len != 0 ? " + " : "");
+    put_name(&w->matches, SOURCE_PARTS, name);
+}
+
+static void put_event(struct writer *w, struct slice name)
+{
     w->last_is_view = is_view(name);
     if (w->matches.len == 0) {
         w->first_is_view = w->last_is_view;
     }
     put_name(&w->conditions, w->source, name);
-    /* The name of a Segment page call can be its path. */
-    if (name.len != 0 && name.ptr[0] == '/' && caller_is_viewer(w->call->caller) &&
-        call_project(w->call)->page_groups != NULL) {
+    if (name.len != 0 && name.ptr[0] == '/' && hides_paths_in_names(w->call)) {
         buf_put_cstr(&w->conditions, " * (NOT viewed)");
     }
-    buf_put_cstr(&w->matches, w->matches.len != 0 ? " + " : "");
-    put_name(&w->matches, SOURCE_PARTS, name);
+    note_name(w, name);
+}
+
+/* `sql` may use {{event name}} and {{listed names}}. */
+static void put_with_names(struct writer *w, struct buf *out, const char *sql)
+{
+    const char *is_listed = hides_paths_in_names(w->call) ? "{{listed unless a viewed path}}"
+                                                          : "name IN {{listed names}}";
+    struct buf list = {0};
+
+    if (w->name_count != 0) {
+        statement_put_strings(&list, w->names, w->name_count);
+    }
+    const struct sql_value *values =
+        SQL_VALUES({"name is listed", .sql = w->name_count != 0 ? is_listed : "0"},
+                   {"listed names", .text = &list});
+    sql_expand(out, sql, &(struct sql_scope){analyses_sql, values, NULL});
+    out->failed |= list.failed;
+    w->needs_each_event = true;
+    buf_free(&list);
+}
+
+/* Like put_event, for any name in a trend's `events`. */
+static int put_events(struct writer *w, struct err *e)
+{
+    struct json_iter names = json_iter_array(call_input(w->call, "events")->text);
+    bool only_views = true;
+
+    w->name_count = 0;
+    for (struct slice name; json_next_element(&names, &name);) {
+        if (call_unescape(w->call, name, &name, e) != 0) {
+            return e->code;
+        }
+        for (size_t i = 0; i < w->name_count; i++) {
+            if (slice_eq(name, w->names[i])) {
+                return err_set(e, ERR_INVALID_REQUEST, "events has the same name twice");
+            }
+        }
+        ensure(w->name_count < EVENTS_MAX);
+        w->names[w->name_count++] = name;
+        only_views &= is_view(name);
+        note_name(w, name);
+    }
+    w->first_is_view = w->last_is_view = only_views;
+    put_with_names(w, &w->conditions, "({{event name}} IN {{listed names}})");
+    return 0;
 }
 
 static struct slice optional_text(const struct call *call, const char *name)
@@ -209,6 +266,10 @@ static int put_breakdown(struct writer *w, struct err *e)
 {
     const struct input *breakdown = call_input(w->call, "breakdown");
 
+    if (analysis_has_event_breakdown(w->call)) {
+        put_with_names(w, &w->value, "{{event name}}");
+        return 0;
+    }
     if (breakdown->given && w->session_value == NULL) {
         return put_property(w, &w->value, breakdown->text, w->first_is_view, e);
     }
@@ -280,15 +341,23 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
 static int write_trend(struct writer *w, struct err *e)
 {
     const struct input *sum = call_input(w->call, "sum");
-    bool many = w->profile_value.len != 0 ||
+    bool several = call_input(w->call, "events")->given;
+    int r = 0;
+    bool many = w->profile_value.len != 0 || (analysis_has_event_breakdown(w->call) && !several) ||
                 (call_input(w->call, "breakdown")->given && w->source != SOURCE_PARTS);
 
     if (sum->given && !w->needs_ids) {
         w->needs_events = true;
         filter_put_property(&w->summed, "properties", sum->text);
     }
-    put_event(w, optional_text(w->call, "event"));
-    int r = put_filters(w, call_input(w->call, "filters")->text, e);
+    if (several) {
+        r = put_events(w, e);
+    } else {
+        w->names[0] = optional_text(w->call, "event");
+        w->name_count = w->names[0].ptr != NULL;
+        put_event(w, w->names[0]);
+    }
+    r = r != 0 ? r : put_filters(w, call_input(w->call, "filters")->text, e);
     buf_put_cstr(&w->conditions, " AS hits");
     const struct sql_value *more = SQL_VALUES(
         {"report", .sql = "{{trend}}"}, {"its persons", .sql = "{{persons of a trend}}"},
@@ -438,8 +507,19 @@ static int query_with(struct call *call, write_fn *writer, int64_t intervals_max
 
 static int query_trend(struct call *call, struct err *e)
 {
-    const struct input *measure = call_input(call, "rank_by");
+    const struct input *measure = call_input(call, "rank_by"), *events = call_input(call, "events");
 
+    if (events->given && call_input(call, "event")->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "give either event or events");
+    }
+    if (events->given && events->number == 0) {
+        return err_set(e, ERR_INVALID_REQUEST, "events must have 1 to %d names", EVENTS_MAX);
+    }
+    if (analysis_has_event_breakdown(call) &&
+        (call_input(call, "breakdown")->given || call_input(call, "person_breakdown")->given)) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "event_breakdown cannot be combined with breakdown or person_breakdown");
+    }
     if (measure->number >= MEASURE_SUM && !call_input(call, "sum")->given) {
         return err_set(e, ERR_INVALID_REQUEST, "rank_by %s needs a property in sum",
                        measure->text.ptr);
@@ -541,6 +621,10 @@ static const struct field cohort[] = {
 const struct operation analyses_operations[] = {
     {ANALYSIS("trend", query_trend), .summary = "Count events and persons over time",
      .input = FIELDS(NAME_FIELD("event", "An event name; the default is all events"),
+                     FIELD(TEXTS, "events", "Several event names, instead of event",
+                           .max = EVENTS_MAX, .optional = true),
+                     FIELD(BOOL, "event_breakdown", "Split the result by event name",
+                           .optional = true),
                      INTERVAL_FIELD, SELECTION_FIELDS("the event"),
                      NAME_FIELD("sum", "A property to add up and average, such as revenue"),
                      FIELD(TEXT, "rank_by", "The measure that chooses and orders the breakdown "

@@ -90,6 +90,14 @@ attributed AS (
 
 -- ---- Trend ----
 
+-- An event's name in `events` and `event_breakdown`. A Segment view's own name can be a path with a secret, which
+-- no report shows to a viewer. So it has PostHog's name, unless the request itself lists the other.
+-- name: event name
+multiIf({{name is listed}}, name, type = 'page', '$pageview', type = 'screen', '$screen', name)
+
+-- name: listed unless a viewed path
+name IN {{listed names}} AND NOT (viewed AND startsWith(name, '/'))
+
 -- k is 0 for the totals. They are a row, and also columns of the next one, because the longest trend has no
 -- rows to spare within the default limit. Without a breakdown, a row of zeros stands in for no events.
 -- `figures` are a value's events, sum, count of numbers and count of texts, and `rest` those of the values beyond the limit.

@@ -83,7 +83,8 @@ operation_fn analysis_send_rows;
 /* analysis_persons.c: with list_persons, appends {{is chosen}} of analyses.sql, and makes the call
  * respond with those persons. Otherwise it only refuses the inputs that need list_persons. */
 int analysis_choose_persons(struct call *call, struct buf *condition, struct err *e) MUST_CHECK;
-/* The request's breakdown or person_breakdown, or NULL. */
+/* The request's breakdown, person_breakdown or event_breakdown, or NULL. */
 const struct input *analysis_breakdown(const struct call *call);
+bool analysis_has_event_breakdown(const struct call *call);
 
 #endif

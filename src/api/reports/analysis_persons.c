@@ -128,7 +128,8 @@ static int choose_value(struct call *call, struct buf *sql, struct slice value, 
     struct buf test = {0};
 
     if (analysis_breakdown(call) == NULL) {
-        return err_set(e, ERR_INVALID_REQUEST, "value needs breakdown or person_breakdown");
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "value needs breakdown, person_breakdown or a trend's event_breakdown");
     }
     jw_text(&test, NULL, value);
     int r = test.failed

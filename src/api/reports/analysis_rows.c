@@ -5,6 +5,7 @@
 
 #include "base/ensure.h"
 
+#define NAME_ADVICE "; names must be exactly as the project's catalog lists them"
 #define IDENTIFY_ADVICE                                                                           \
     "; if it is sent under another ID, as by a server, call identify in the browser to join the " \
     "two"
@@ -14,11 +15,19 @@ static bool is_operation(const struct call *call, const char *id)
     return strcmp(call->op->id, id) == 0;
 }
 
+bool analysis_has_event_breakdown(const struct call *call)
+{
+    return is_operation(call, "get-trend") && call_input(call, "event_breakdown")->number != 0;
+}
+
 const struct input *analysis_breakdown(const struct call *call)
 {
     const struct input *own = call_input(call, "breakdown");
     const struct input *profile = call_input(call, "person_breakdown");
 
+    if (analysis_has_event_breakdown(call)) {
+        return call_input(call, "event_breakdown");
+    }
     if (own->given) {
         return own;
     }
@@ -137,7 +146,8 @@ static void put_exclusion_advice(struct buf *hint, const struct analysis *a)
 }
 
 /* A misspelled name is not an error, and looks the same as no activity. */
-static void put_hint(struct call *call, uint64_t not_numbers, bool rest_has_mean)
+static void put_hint(struct call *call, int64_t value_count, uint64_t not_numbers,
+                     bool rest_has_mean)
 {
     struct json_iter rows = analysis_rows(call);
     const struct input *breakdown = analysis_breakdown(call);
@@ -145,6 +155,7 @@ static void put_hint(struct call *call, uint64_t not_numbers, bool rest_has_mean
     bool returned = !is_operation(call, "get-retention"),
          valued = breakdown == NULL || caller_is_viewer(call->caller);
     int64_t steps = funnel ? call_input(call, "steps")->number : 1, reached = 0, n = 0;
+    int64_t listed = is_operation(call, "get-trend") ? call_input(call, "events")->number : 0;
     struct buf hint = {0};
 
     for (struct slice row, value; json_next_element(&rows, &row); n++) {
@@ -167,14 +178,17 @@ static void put_hint(struct call *call, uint64_t not_numbers, bool rest_has_mean
         }
         buf_put_cstr(&hint, " in this period");
         if (!caller_is_viewer(call->caller)) {
-            bool named = funnel || reached != 0 || call_input(call, "event")->given;
+            bool named = funnel || reached != 0 || call_input(call, "event")->given || listed != 0;
 
             put_exclusion_advice(&hint, call->state);
-            buf_put_cstr(
-                &hint, named ? "; names must be exactly as the project's catalog lists them" : "");
+            buf_put_cstr(&hint, named ? NAME_ADVICE : "");
             put_filter_advice(&hint, call, reached);
             buf_put_cstr(&hint, reached != 0 ? IDENTIFY_ADVICE : "");
         }
+    } else if (analysis_has_event_breakdown(call) && value_count < listed) {
+        buf_printf(&hint, "no matching events for %d of the %d names in this period%s",
+                   (int)(listed - value_count), (int)listed,
+                   caller_is_viewer(call->caller) ? "" : NAME_ADVICE);
     } else if (!valued && ((const struct analysis *)call->state)->report.joins_parts) {
         buf_put_cstr(&hint,
                      "no matching event belongs to a visit that has such a value; it needs the "
@@ -257,7 +271,7 @@ int analysis_send_rows(struct call *call, struct err *e)
         jw_uint(call->out, "not_numbers", not_numbers);
     }
     jw_raw(call->out, "breakdown_values", count);
-    put_hint(call, not_numbers, rest_has_mean);
+    put_hint(call, strtoll(count.ptr, NULL, 10), not_numbers, rest_has_mean);
     analysis_put_statement(call);
     return 0;
 }

@@ -1,25 +1,34 @@
-/* Filters become SQL in which every value is an escaped literal. */
+/* Filters become SQL in which every value is an escaped literal or a checked number. */
 #include "api/reports/filter.h"
+
+#include <math.h>
+#include <stdlib.h>
 
 #include "events/clickhouse/statement.h"
 #include "events/schema/sql.h"
 
-#define VALUES_MAX      100
-#define LABEL_DIGITS    8 /* as in analysis.sql */
-#define LABEL_BYTES_MIN 200
-#define ELLIPSIS        "\xe2\x80\xa6"
+#define VALUES_MAX       100
+#define NUMBER_BYTES_MAX 40
+#define LABEL_DIGITS     8 /* as in analysis.sql */
+#define LABEL_BYTES_MIN  200
+#define ELLIPSIS         "\xe2\x80\xa6"
 
-enum comparison { EQUALS, CONTAINS, STARTS_WITH };
+enum comparison { EQUALS, CONTAINS, STARTS_WITH, ABOVE, BELOW };
 
 static const struct filter_operator {
     const char *name;
     enum comparison comparison;
     bool negated;
-} operators[] = {{"is", EQUALS, false},
-                 {"is_not", EQUALS, true},
-                 {"contains", CONTAINS, false},
-                 {"not_contains", CONTAINS, true},
-                 {"starts_with", STARTS_WITH, false},
+    const char *sign; /* only for a comparison of numbers */
+} operators[] = {{"is", EQUALS, false, NULL},
+                 {"is_not", EQUALS, true, NULL},
+                 {"contains", CONTAINS, false, NULL},
+                 {"not_contains", CONTAINS, true, NULL},
+                 {"starts_with", STARTS_WITH, false, NULL},
+                 {"gt", ABOVE, false, ">"},
+                 {"gte", ABOVE, false, ">="},
+                 {"lt", BELOW, false, "<"},
+                 {"lte", BELOW, false, "<="},
                  {0}};
 
 const char *const exclusion_names[] = {"hosts", "paths", "persons", NULL};
@@ -172,10 +181,64 @@ static int put_operator(struct call *call, struct buf *sql, struct filter *f,
     return 0;
 }
 
+/* The lowest number of a test's gt and gte, and the highest of its lt and lte. */
+struct bounds {
+    double lower, upper;
+};
+
+/* Takes a JSON number, or a string that holds one. */
+static bool read_number(struct slice json, char text[NUMBER_BYTES_MAX + 1], double *number)
+{
+    struct slice inner, digits = json_string_raw(json, &inner) ? inner : json;
+    char *end;
+
+    if (digits.len == 0 || digits.len > NUMBER_BYTES_MAX) {
+        return false;
+    }
+    memcpy(text, digits.ptr, digits.len);
+    text[digits.len] = '\0';
+    *number = strtod(text, &end);
+    return *end == '\0' && strspn(text, "0123456789+-.eE") == digits.len && isfinite(*number);
+}
+
+/* Reads the subject as number_in of analyses.sql does. ClickHouse may round a text unlike a
+ * literal, so the bound is a text too. The result is never NULL, which would also hide the event
+ * from a funnel's other steps, and make an exclusion drop it. */
+static int put_bound(struct buf *sql, const struct filter *f, const struct filter_operator *op,
+                     struct slice json, struct bounds *bounds, struct err *e)
+{
+    char text[NUMBER_BYTES_MAX + 1];
+    double number;
+
+    if (f->kind != FILTER_TEXT) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "%s compares numbers, so it cannot test a host, a path or a channel",
+                       op->name);
+    }
+    if (!read_number(json, text, &number)) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "the value of %s must be one number, such as 100 or 49.9", op->name);
+    }
+    if (op->comparison == ABOVE && number < bounds->lower) {
+        bounds->lower = number;
+    } else if (op->comparison == BELOW && number > bounds->upper) {
+        bounds->upper = number;
+    }
+    if (f->mode == FILTER_ANY && bounds->lower < bounds->upper) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "an exclusion cannot be a range: each operator is a rule of its own, so "
+                       "these two would leave out every number");
+    }
+    buf_printf(sql, "ifNull(ifNotFinite(toFloat64OrNull(%s), NULL) %s toFloat64('%s'), 0)",
+               f->subject, op->sign, text);
+    return 0;
+}
+
 static int put_operators(struct call *call, struct buf *sql, struct filter *f, struct slice test,
                          struct err *e)
 {
     struct json_iter members = json_iter_object(test);
+    struct bounds bounds = {HUGE_VAL, -HUGE_VAL};
     size_t count = 0;
 
     for (struct slice name, value; json_next_member(&members, &name, &value); count++) {
@@ -194,14 +257,17 @@ static int put_operators(struct call *call, struct buf *sql, struct filter *f, s
         if (count != 0) {
             buf_put_cstr(sql, f->mode == FILTER_ANY ? " OR " : " AND ");
         }
-        if (put_operator(call, sql, f, op, value, e) != 0) {
-            return e->code;
+        int r = op->sign != NULL ? put_bound(sql, f, op, value, &bounds, e)
+                                 : put_operator(call, sql, f, op, value, e);
+        if (r != 0) {
+            return r;
         }
     }
-    return count != 0 ? 0
-                      : err_set(e, ERR_INVALID_REQUEST,
-                                "a filter's operator must be is, is_not, contains, not_contains or "
-                                "starts_with, as in {\"is_not\":\"localhost\"}");
+    return count != 0
+               ? 0
+               : err_set(e, ERR_INVALID_REQUEST,
+                         "a filter's operator must be is, is_not, contains, not_contains, "
+                         "starts_with, gt, gte, lt or lte, as in {\"is_not\":\"localhost\"}");
 }
 
 int filter_put(struct call *call, struct buf *sql, struct filter *f, struct slice test,

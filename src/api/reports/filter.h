@@ -1,12 +1,14 @@
 /* filter: a report's test of one value, from JSON to SQL.
  *
- * A test is a text, a list of texts, or an object whose members are operators with either. */
+ * A test is a text, a list of texts, or an object whose members are operators with either.
+ * The operators gt, gte, lt and lte take one number. */
 #ifndef API_OPERATIONS_FILTER_H
 #define API_OPERATIONS_FILTER_H
 
 #include "api/call.h"
 
-#define FILTER_FORMS "Or a list, or {\"is_not\":...}, also with contains and starts_with"
+#define FILTER_FORMS \
+    "Or a list, or {\"is_not\":...}, also with contains, starts_with, gt, gte, lt and lte"
 
 enum filter_mode {
     FILTER_ALL, /* all operators must hold */

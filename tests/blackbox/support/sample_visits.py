@@ -3,6 +3,7 @@ import collections
 import datetime as dt
 import itertools
 import random
+import re
 import statistics
 import uuid
 from typing import NamedTuple
@@ -133,6 +134,10 @@ class Sample:
 def outcomes(test, value):
     """What each operator of a filter says of the value."""
     for operator, wanted in (test if isinstance(test, dict) else {"is": test}).items():
+        if operator in ("gt", "gte", "lt", "lte"):
+            excess = float(value if re.fullmatch(r"-?\d[\d.e]*", value) else "nan") - float(wanted)
+            yield {"gt": excess > 0, "gte": excess >= 0, "lt": excess < 0, "lte": excess <= 0}[operator]
+            continue
         wanted = wanted if isinstance(wanted, list) else [wanted]
         contained = any(text.lower() in value.lower() for text in wanted)
         yield {"is": value in wanted, "is_not": value not in wanted, "contains": contained,
@@ -314,6 +319,8 @@ def broken_down(events, request, measure=people):
     """Returns the largest groups as (value, events), and how many groups there are."""
     if "person_breakdown" in request:
         groups = grouped(events, lambda event: event.profile.get(request["person_breakdown"], ""))
+    elif request.get("event_breakdown"):
+        groups = grouped(events, lambda event: event.name)
     elif "breakdown" in request:
         groups = grouped(events, lambda event: event.properties.get(request["breakdown"], ""))
     else:
@@ -344,7 +351,8 @@ def trend(events, request):
     period, points = Period(request), []
     groups, count = broken_down(
         [e for e in period.select(with_session_values(events))
-         if matches(e, request.get("event"), request.get("filters", {}))], request | {"limit": None}, measure)
+         if e.name in request.get("events", [e.name]) and matches(e, request.get("event"), request.get("filters", {}))],
+        request | {"limit": None}, measure)
     groups, others = groups[:request.get("limit", 10)], groups[request.get("limit", 10):]
     rest = {"values": len(others), **counts([event for _, group in others for event in group])}
     del rest["persons"]
