@@ -5,6 +5,7 @@ import fs from 'node:fs';
 import http from 'node:http';
 import { after, before, test } from 'node:test';
 import { analyticsTests } from './analytics.mjs';
+import { comparisonTests } from './comparisons.mjs';
 import {
   MARKUP, audit, browser, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, until, work,
 } from './fixture.mjs';
@@ -175,6 +176,7 @@ test('queries give tables, charts, downloads and errors', async () => {
 
 analyticsTests();
 peopleTests();
+comparisonTests();
 setupTests();
 
 test('the history shows new events, filters them and gives the signed head', async () => {

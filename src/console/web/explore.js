@@ -18,7 +18,7 @@ import { intervalOf } from './period.js';
  * @property {string} project
  * @property {string[]} names Of events.
  * @property {import('./filters.js').Labels} labels Of properties.
- * @property {(event: string | null) => string[]} numbers The event's properties that may hold numbers, also as text.
+ * @property {(events: string[]) => string[]} numbers Those events' properties that may hold numbers, also as text.
  * @property {(name: string) => Promise<Json[]>} suggest
  */
 
@@ -74,12 +74,12 @@ async function loadCatalog(signal, project) {
   // The SDK adds about a hundred properties, which would bury the project's own.
   const ownFirst = (/** @type {string} */ a, /** @type {string} */ b) =>
     Number(a.startsWith('$')) - Number(b.startsWith('$'));
-  /** @param {string[]} types @param {string | null} [event] */
-  const ofTypes = (types, event) =>
+  /** @param {string[]} types @param {string[]} [chosen] Names of events; none means all. */
+  const ofTypes = (types, chosen = []) =>
     [
       ...new Set(
         events
-          .filter(({ name, type }) => !event || (name || type) === event)
+          .filter(({ name, type }) => chosen.length === 0 || chosen.includes(name || type))
           .flatMap(({ properties }) => properties)
           .filter(({ type }) => types.includes(type))
           .map(({ name }) => name),
@@ -88,18 +88,22 @@ async function loadCatalog(signal, project) {
       .filter(Boolean)
       .sort()
       .sort(ownFirst);
-  const labels = new Map([['$page', 'Page']]);
-  for (const name of ofTypes(['string', 'number', 'boolean', 'mixed']))
-    labels.set(name, OTHER_LABELS.get(name) ?? name);
+  const sent = ofTypes(['string', 'number', 'boolean', 'mixed']);
+  // Reports also take the shared properties from Segment's context, which the catalog does not list.
+  const labels = new Map([
+    ...SHARED_LABELS,
+    ...[...OTHER_LABELS].filter(([name]) => sent.includes(name)),
+  ]);
+  for (const name of sent) labels.set(name, labels.get(name) ?? name);
   return {
     signal,
     project,
     names: [...new Set(events.map(({ name, type }) => name || type))],
     labels: isShared ? SHARED_LABELS : labels,
-    numbers: (event) =>
+    numbers: (chosen) =>
       [
-        ...ofTypes(['number', 'mixed'], event),
-        ...ofTypes(['string'], event).filter((name) => !name.startsWith('$')),
+        ...ofTypes(['number', 'mixed'], chosen),
+        ...ofTypes(['string'], chosen).filter((name) => !name.startsWith('$')),
       ].sort(ownFirst),
     suggest: async (name) => (name === '$page' ? (traffic ??= await loadTraffic(30)).pages : []),
   };
@@ -145,26 +149,35 @@ export const intervalChoice = (params, update, interval = intervalOf(params)) =>
     (value) => update({ interval: value }),
   );
 
-/** An option's value is the parameter that it sets. @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update */
-function breakdownChoice({ signal, project, labels }, params, update) {
+/**
+ * An option's value is the parameter that it sets.
+ * @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update
+ * @param {boolean} [offersNames] Whether the report can be split by event name.
+ */
+export function breakdownChoice({ signal, project, labels }, params, update, offersNames) {
   const [property, profile] = [params.get('breakdown'), params.get('profile')];
   const options = new Map([['', 'Nothing']]);
+  if (offersNames) options.set('by=event', 'Event name');
   for (const [name, label] of [...SESSION_LABELS, ...labels])
     options.set(`breakdown=${name}`, label);
   if (property)
     options.set(`breakdown=${property}`, options.get(`breakdown=${property}`) ?? property);
   if (profile) options.set(`profile=${profile}`, profileLabel(profile));
   if (!isShared) options.set('ask', 'Profile value…');
-  const current = profile ? `profile=${profile}` : property && `breakdown=${property}`;
+  const none = { profile: '', breakdown: '', by: '' };
+  const current = Object.keys(none)
+    .filter((key) => params.has(key))
+    .map((key) => `${key}=${params.get(key)}`)
+    .find((value) => options.has(value));
   const control = select([...options], current ?? '', (value) => {
-    if (value !== 'ask')
-      return update({ breakdown: value.replace(/^breakdown=/, ''), profile: '' });
+    const [key, name] = value.split(/=(.*)/s);
+    if (value !== 'ask') return update(key ? { ...none, [key]: name } : none);
     control.value = current ?? '';
     return ask(
       {
         title: 'Break down by a profile value',
         confirm: 'Apply',
-        action: async (data) => update({ breakdown: '', profile: String(data.get('profile')) }),
+        action: async (data) => update({ ...none, profile: String(data.get('profile')) }),
       },
       profileNameField(signal, project),
     );
@@ -230,7 +243,12 @@ export const withCatalog =
     const view = page(catalog);
     return analysis(signal, id, {
       ...view,
-      filters: { labels: catalog.labels, suggest: catalog.suggest, note: view.filterNote },
+      filters: {
+        labels: catalog.labels,
+        suggest: catalog.suggest,
+        numeric: !isShared,
+        note: view.filterNote,
+      },
       render: (result, params, update, request) =>
         [
           hintNote(result, unknownEvents(catalog, params)),

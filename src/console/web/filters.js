@@ -1,7 +1,7 @@
 // The filters of reports and exclusions: their form in the URL and in requests, their chips, and their dialog.
 import { can, runSql } from './api.js';
 import { groupBy } from './chart.js';
-import { choiceField, field, select } from './components.js';
+import { field, select } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { decodedPath } from './format.js';
@@ -23,6 +23,13 @@ const OPERATORS = {
   contains: 'contains',
   not_contains: 'does not contain',
   starts_with: 'starts with',
+};
+/** Each takes one number. @type {Record<string, string>} */
+const BOUNDS = {
+  gt: 'is greater than',
+  gte: 'is at least',
+  lt: 'is less than',
+  lte: 'is at most',
 };
 /** As in filter.page=/, step2.$page=/pricing and person:is_not.plan=free. A repeated parameter has several values. */
 const PARAM = /^(filter|person|step\d+)(?::(\w+))?\.(.+)$/s;
@@ -58,9 +65,11 @@ const paramOf = ({ scope, operator, name }) =>
 /** The change of the URL that sets a filter, or without values removes it. @param {Filter} filter @param {string[]} [values] */
 export const filterChange = (filter, values = filter.values) => ({ [paramOf(filter)]: values });
 
-/** The change that adds to a filter's values. @param {URLSearchParams} params @param {Filter} filter */
+/** The change that adds to a filter's values, or replaces its number. @param {URLSearchParams} params @param {Filter} filter */
 export const filterAddition = (params, filter) =>
-  filterChange(filter, [...new Set([...params.getAll(paramOf(filter)), ...filter.values])]);
+  filter.operator in BOUNDS
+    ? filterChange(filter)
+    : filterChange(filter, [...new Set([...params.getAll(paramOf(filter)), ...filter.values])]);
 
 /** Browsers send a path percent-encoded, and apps as it is. @param {Filter} filter */
 const spellings = ({ scope, name, values }) => [
@@ -83,7 +92,9 @@ export const filterObject = (filters) =>
           Object.fromEntries(
             groupBy(all, ({ operator }) => operator).map(([operator, same]) => [
               operator,
-              [...new Set(same.flatMap(spellings))],
+              operator in BOUNDS
+                ? same.at(-1)?.values.at(-1)
+                : [...new Set(same.flatMap(spellings))],
             ]),
           ),
         ]),
@@ -93,7 +104,7 @@ export const filterObject = (filters) =>
 export const filtersFrom = (scope, object) =>
   Object.entries(object).flatMap(([name, value]) =>
     Object.entries(typeof value === 'string' || Array.isArray(value) ? { is: value } : value).map(
-      ([operator, values]) => ({ scope, name, operator, values: [values].flat() }),
+      ([operator, values]) => ({ scope, name, operator, values: [values].flat().map(String) }),
     ),
   );
 
@@ -133,7 +144,7 @@ export function describe({ scope, name, operator, values }, labels) {
   const texts = new Set(
     person ? values : values.map((value) => valueLabel(name, value) || '(not set)'),
   );
-  return `${person ? profileLabel(name) : (labels.get(name) ?? name)} ${OPERATORS[operator] ?? operator} ${[...texts].join(' or ')}`;
+  return `${person ? profileLabel(name) : (labels.get(name) ?? name)} ${OPERATORS[operator] ?? BOUNDS[operator] ?? operator} ${[...texts].join(' or ')}`;
 }
 
 /** @param {string} text @param {() => unknown} remove */
@@ -207,13 +218,14 @@ function valueInputs(list) {
  * @param {string} [dialog.note]
  * @param {string} [dialog.scope]
  * @param {boolean} [dialog.profiles] Whether to offer profile values too.
+ * @param {boolean} [dialog.numeric] Whether the named properties may be numbers, as profile values may.
  * @param {(name: string) => Promise<Json[]> | Json[]} [dialog.suggest] Rows with a `value`.
  * @param {(filter: Filter) => unknown} apply
  */
 export function askFilter(
   signal,
   project,
-  { title, labels, note, scope = 'filter', profiles, suggest },
+  { title, labels, note, scope = 'filter', profiles, numeric, suggest },
   apply,
 ) {
   const suggestions = h('datalist', { id: 'filter-values' });
@@ -223,11 +235,26 @@ export function askFilter(
     [...labels.keys()][0],
     change,
   );
+  const condition = select(Object.entries({ ...OPERATORS, ...BOUNDS }), 'is', showValue);
+  const texts = h('fieldset', {}, valueInputs(suggestions.id));
+  const bound = h(
+    'fieldset',
+    {},
+    field('Number', h('input', { name: 'bound', type: 'number', step: 'any', required: true })),
+  );
+  function showValue() {
+    texts.hidden = texts.disabled = condition.value in BOUNDS;
+    bound.hidden = bound.disabled = !texts.disabled;
+  }
   /** @type {Json[]} */
   let suggested = [];
   /** @param {string} name */
   async function change(name) {
     profile.hidden = profile.disabled = name !== '';
+    for (const option of condition.options)
+      option.hidden = option.disabled = option.value in BOUNDS && !numeric && name !== '';
+    if (condition.selectedOptions[0].disabled) condition.value = 'is';
+    showValue();
     replace(suggestions);
     const rows = (await Promise.resolve(name && suggest?.(name)).catch(() => null)) || [];
     if (name !== subject.value) return;
@@ -242,18 +269,19 @@ export function askFilter(
     apply({
       scope: subject.value ? scope : 'person',
       name: subject.value || String(data.get('profile')),
-      operator: String(data.get('operator')),
+      operator: condition.value,
       values: data
-        .getAll('value')
+        .getAll(condition.value in BOUNDS ? 'bound' : 'value')
         .map((text) => valueOf(subject.value, String(text), suggested))
         .filter(Boolean),
     });
   ask(
     { title, confirm: 'Apply', action },
     note && h('p', { class: 'muted' }, note),
-    div('pair', field('Property', subject), choiceField('Condition', 'operator', OPERATORS)),
+    div('pair', field('Property', subject), field('Condition', condition)),
     profile,
-    valueInputs(suggestions.id),
+    texts,
+    bound,
     suggestions,
   );
   change(subject.value);

@@ -68,8 +68,11 @@ function stepRemoval(params, steps, removed) {
 function stepEditor({ signal, project, names, labels, suggest }, params, update, steps, at) {
   const title = `Filter step ${at + 1}`;
   const addFilter = () =>
-    askFilter(signal, project, { title, labels, suggest, scope: `step${at + 1}` }, (filter) =>
-      update({ step: steps, ...filterAddition(params, filter) }),
+    askFilter(
+      signal,
+      project,
+      { title, labels, suggest, numeric: true, scope: `step${at + 1}` },
+      (filter) => update({ step: steps, ...filterAddition(params, filter) }),
     );
   return div(
     'step',

@@ -67,7 +67,8 @@ export function reopen({ name, kind, measure, request: stored }) {
       ...periodParams(request),
       timezone,
       interval,
-      event,
+      event: request.events ?? event,
+      by: request.event_breakdown ? 'event' : null,
       breakdown,
       cohort,
       limit,
@@ -102,13 +103,14 @@ function fieldsOf(params, requestOf) {
   return { ...fields, measure: lacksProperty ? undefined : measure };
 }
 
-/** The fields of a period only change together. @param {Json} opened @param {Json} edited */
+/** The fields of a period only change together, as do event and events. @param {Json} opened @param {Json} edited */
 function changedFields(opened, edited) {
   const period = ['range', 'days', 'from', 'to'];
   const changed = Object.keys({ ...opened, ...edited }).filter(
     (key) => JSON.stringify(opened[key]) !== JSON.stringify(edited[key]),
   );
   if (period.some((key) => changed.includes(key))) changed.push(...period, 'interval');
+  if (changed.includes('event')) changed.push('events');
   return changed;
 }
 

@@ -2,14 +2,14 @@
 import { nothingFound } from './analysis.js';
 import { isShared, report } from './api.js';
 import { SERIES_MAX, intervalChart } from './chart.js';
-import { card, table } from './components.js';
+import { button, card, named, table } from './components.js';
 import { csvButton } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, replace } from './dom.js';
 import {
   SESSION_LABELS,
   VALUES_MAX,
-  builder,
+  breakdownChoice,
   choice,
   common,
   groupName,
@@ -26,11 +26,17 @@ import { personList, personsButton } from './report_persons.js';
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
 
+/** The most names that the server takes. */
+const EVENTS_MAX = 20;
+
+/** @param {URLSearchParams} params */
+const eventsOf = (params) => [...new Set(params.getAll('event'))];
+
 /** What a trend charts, and the property that a sum or mean needs. @param {Catalog} catalog @param {URLSearchParams} params */
 export function measureOf({ numbers }, params) {
   const [measure, sum] = [
     params.get('count') ?? '',
-    params.get('of') ?? numbers(params.get('event'))[0],
+    params.get('of') ?? numbers(eventsOf(params))[0],
   ];
   return sum && ['sum', 'mean'].includes(measure)
     ? { measure, sum }
@@ -44,7 +50,8 @@ const amount = (value) =>
     : value.toLocaleString('en', { maximumFractionDigits: Math.abs(value) < 1 ? 4 : 2 });
 
 /** @param {string | null} value @param {URLSearchParams} params */
-const lineName = (value, params) => groupName(value, params.get('event') ?? 'All events', params);
+const lineName = (value, params) =>
+  groupName(value, eventsOf(params).join(', ') || 'All events', params);
 
 /**
  * Its choices reach the points of lines that overlap or are not charted, also from the keyboard.
@@ -202,6 +209,30 @@ export async function loadTrend(project, kind, { limit = VALUES_MAX, ...request 
   return { ...all, points: charted.points, sql: charted.sql };
 }
 
+/** A second event gets its own line, unless there is a breakdown. @param {Catalog} catalog @param {URLSearchParams} params @param {import('./analysis.js').Update} update */
+function eventChoices({ names }, params, update) {
+  const events = eventsOf(params);
+  const unused = names.filter((name) => !events.includes(name));
+  const splits = events.length === 1 && !params.has('breakdown') && !params.has('profile');
+  const next = unused.find((name) => !name.startsWith('$')) ?? unused[0];
+  const add = () => update({ event: [...events, next], ...(splits && { by: 'event' }) });
+  return [
+    (events.length ? events : ['']).map((event, at, all) =>
+      nameChoice(
+        at ? `Event ${at + 1}` : 'Event',
+        names.filter((name) => name === event || !events.includes(name)),
+        event,
+        (name) => update({ event: all.with(at, name) }),
+        all.length > 1 ? '(remove)' : 'All events',
+      ),
+    ),
+    events.length > 0 &&
+      events.length < EVENTS_MAX &&
+      unused.length > 0 &&
+      named('add', button('Add event', add)),
+  ].flat();
+}
+
 export const trendsTab = withCatalog((catalog) => ({
   operation: 'trend',
   load: loadTrend,
@@ -209,25 +240,20 @@ export const trendsTab = withCatalog((catalog) => ({
     ...common(params),
     limit: Number(params.get('limit')) || undefined,
     interval: intervalOf(params),
-    event: params.get('event') ?? undefined,
+    ...(eventsOf(params).length > 1
+      ? { events: eventsOf(params) }
+      : { event: eventsOf(params)[0] }),
+    event_breakdown: params.get('by') === 'event' || undefined,
     sum: measureOf(catalog, params).sum,
     rank_by: measureOf(catalog, params).measure,
   }),
   controls(params, update) {
     const { measure, sum } = measureOf(catalog, params);
-    const numbers = catalog.numbers(params.get('event'));
+    const numbers = catalog.numbers(eventsOf(params));
     const measures = ['events', 'persons', ...(sum || numbers.length ? ['sum', 'mean'] : [])];
-    return builder(
-      catalog,
-      params,
-      update,
-      nameChoice(
-        'Event',
-        catalog.names,
-        params.get('event'),
-        (event) => update({ event }),
-        'All events',
-      ),
+    return div(
+      'card builder',
+      eventChoices(catalog, params, update),
       choice(
         'Measure',
         measures.map((name) => [name, capitalize(name)]),
@@ -236,6 +262,7 @@ export const trendsTab = withCatalog((catalog) => ({
       ),
       sum && nameChoice('Of property', numbers, sum, (of) => update({ of })),
       intervalChoice(params, update),
+      breakdownChoice(catalog, params, update, true),
     );
   },
   render: (result, params, _update, request) => trendCards(catalog, result, params, request),
