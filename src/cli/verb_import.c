@@ -9,12 +9,14 @@
 #include "term/args.h"
 #include "term/output.h"
 
-#define VERB IMPORT_VERB
+#define VERB           IMPORT_VERB
+#define DEFAULT_SOURCE "import"
+#define UNDO_PAGE      "\"Undo an import\" in docs/guides/undo-an-import.md"
 
 struct run {
     struct client_target target;
     const char *source;
-    bool json, dry_run;
+    bool json, dry_run, yes;
     struct import_options options;
     struct import_totals totals;
     struct import_warnings warnings;
@@ -58,6 +60,9 @@ static int import_files(struct run *run, const struct args *args)
         output_error(VERB, "only manifests were given; import the files that they list");
         files->unreadable++;
     }
+    if (files->declined) {
+        import_cancel(files->import);
+    }
     bool finished = !files->stopped && (run->dry_run || import_finish(files->import));
     bool complete = finished && files->unreadable == 0;
     import_warnings_end(&run->warnings);
@@ -69,6 +74,10 @@ static int import_files(struct run *run, const struct args *args)
         output_error(VERB, "the import %s incomplete%s", run->dry_run ? "would be" : "is",
                      finished || run->dry_run ? "" : "; running it again creates no duplicates");
         return EXIT_FAILED;
+    }
+    if (run->totals.imported == 0 && run->totals.duplicates > 0) {
+        output_error(VERB, "nothing was new; deleted events and changed rows with the same ID also "
+                           "count as duplicates. To replace them, see " UNDO_PAGE);
     }
     return run->totals.invalid + files->left_out > 0 ? EXIT_LEFT_OUT : EXIT_DONE;
 }
@@ -85,6 +94,7 @@ static int connect_and_import(struct run *run, const struct args *args)
     struct client_target without_retries = run->target;
     struct import_project *project = &run->warnings.project;
     struct buf project_path = {0}, path = {0}, query = {0};
+    bool has_new_ids = run->options.attempt != NULL;
     struct client *client = NULL;
     struct err e = {0};
 
@@ -106,12 +116,13 @@ static int connect_and_import(struct run *run, const struct args *args)
                         &e);
     }
     if (r == 0) {
-        import_project_read(client, project_path.ptr, run->source != NULL ? run->source : "import",
-                            project);
+        /* With new IDs, live events of the import's own source are no longer its duplicates. */
+        import_project_read(client, project_path.ptr,
+                            has_new_ids ? DEFAULT_SOURCE : run->options.source, project);
     }
     if (run->dry_run && r != 0) {
         output_error(VERB, "not checked: the project (%s)", e.text);
-    } else if (run->dry_run && project->unchecked[0] != '\0') {
+    } else if ((run->dry_run || has_new_ids) && project->unchecked[0] != '\0') {
         output_error(VERB, "not checked: %s", project->unchecked);
     }
     int code = r == 0 || run->dry_run ? import_files(run, args) : fail(&e);
@@ -123,19 +134,31 @@ static int connect_and_import(struct run *run, const struct args *args)
     return code;
 }
 
+static bool may_ask(const struct run *run, const struct args *args)
+{
+    for (unsigned i = 0; i < args->operand_count; i++) {
+        if (strcmp(args->operand[i], "-") == 0 || strcmp(args->operand[i], "/dev/stdin") == 0) {
+            return false; /* a row would be taken for the answer */
+        }
+    }
+    return !run->yes && !run->dry_run;
+}
+
 static int check_and_import(struct run *run, const struct args *args)
 {
     static struct import_preview preview;
     struct err e = {0};
     int code = EXIT_USAGE;
 
+    run->options.source = run->source != NULL ? run->source : DEFAULT_SOURCE;
     run->warnings.options = &run->options;
     run->warnings.messages = &run->totals.messages;
     run->files = (struct import_files){.options = &run->options,
                                        .preview = run->dry_run ? &preview : NULL,
                                        .totals = &run->totals,
                                        .warnings = &run->warnings,
-                                       .parquet = &run->parquet};
+                                       .parquet = &run->parquet,
+                                       .asks = may_ask(run, args)};
     if (import_options_prepare(&run->options, &e) != 0) {
         code = fail(&e);
     } else if (run->options.id == NULL ||
@@ -163,9 +186,12 @@ int verb_import(int argc, char **argv)
                     "zone of local times, such as Europe/Berlin (default UTC)"),
         OPTION_TEXT("id", &run.options.id, "COLUMN",
                     "column or property that identifies an event, with its name"),
+        OPTION_TEXT("attempt", &run.options.attempt, "NAME",
+                    "give the events new IDs, to import them again after a deletion"),
         OPTION_TEXT("engine-library", &run.parquet.library, "FILE",
                     "path of libchdb.so, for Parquet (default: found as by serve)"),
         OPTION_SWITCH("dry-run", &run.dry_run, "show the contents and warnings, and store nothing"),
+        OPTION_SWITCH("yes", &run.yes, "do not ask if the import overlaps live events"),
         CLIENT_OPTIONS(run.target),
         OPTION_SWITCH("json", &run.json, "print the totals as JSON"),
     };
@@ -174,7 +200,7 @@ int verb_import(int argc, char **argv)
         .operands = "PROJECT FILE...",
         .about = "Imports CSV files and the exports of PostHog, Segment, Mixpanel, Amplitude,\n"
                  "Umami and Tallyman. FILE may be compressed, a ZIP archive, a folder, or - for\n"
-                 "standard input. An import cannot be undone, so try --dry-run first.\n"
+                 "standard input. An import is hard to undo, so try --dry-run first.\n"
                  "Running it again creates no duplicates. Invalid lines are reported and skipped,\n"
                  "and make the exit status 4.\n",
         ARG_OPTIONS(options),

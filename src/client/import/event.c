@@ -35,6 +35,9 @@ int import_options_prepare(struct import_options *o, struct err *e)
     int r = o->timezone != NULL ? import_zone_load(&o->zone, o->timezone, e) : 0;
     bool local = false;
 
+    if (o->attempt != NULL && o->attempt[0] == '\0') {
+        return err_set(e, ERR_USAGE, "--attempt needs a name, such as 2");
+    }
     if (r != 0 || o->before == NULL) {
         return r;
     }
@@ -170,6 +173,15 @@ static void derive_uuid(const struct import_event *event, struct buf *scratch, s
     identity_derive(SLICE(""), SLICE("id"), buf_slice(scratch), out);
 }
 
+/* Replaces the UUID that the event has without --attempt. These inputs must never change either. */
+static void derive_attempt_uuid(const char *attempt, struct uuid *uuid)
+{
+    char text[UUID_TEXT_LEN];
+
+    uuid_text(text, uuid);
+    identity_derive(SLICE("--attempt"), slice_cstr(attempt), slice_of(text, sizeof text), uuid);
+}
+
 /* Copies the event with its new time, and with `uuid` unless that is zero. */
 static void put_event(struct import_line *line, const struct import_event *event,
                       const struct uuid *uuid)
@@ -205,7 +217,8 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
     struct uuid uuid = {0};
     struct slice text = capture_trim(event->text);
 
-    if (!event->found || (o->id == NULL && event->time_us == event->written_us) ||
+    if (!event->found ||
+        (o->id == NULL && o->attempt == NULL && event->time_us == event->written_us) ||
         (line->text.len == 0 && json_event_check(text, &text, NULL) != 0)) {
         return NULL;
     }
@@ -213,11 +226,20 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
     if (o->id != NULL && is_missing(event->id)) {
         return "the row has no value for --id; import such rows from a file of their own";
     }
+    bool has_memory = true;
     if (o->id != NULL) {
         derive_uuid(event, &line->scratch, &uuid);
-    } else if (!event->has_uuid && !import_preview_uuid(o->project, text, &uuid)) {
+    } else if (o->attempt != NULL) {
+        has_memory = import_preview_uuid(o->project, o->source, text, &uuid);
+    } else if (!event->has_uuid) {
         /* Without that UUID, the server would hash the new time instead of the one as written. */
+        has_memory = import_preview_uuid(o->project, NULL, text, &uuid);
+    }
+    if (!has_memory) {
         return "out of memory";
+    }
+    if (o->attempt != NULL && !uuid_is_zero(&uuid)) {
+        derive_attempt_uuid(o->attempt, &uuid);
     }
     put_event(line, event, &uuid);
     event->new_uuid = uuid;

@@ -1,4 +1,4 @@
-/* Applies --before, --timezone and --id to a line for the import endpoint, whatever its format was.
+/* Applies the command's options to a line for the import endpoint, whatever its format was.
  * A line that no option changes is sent byte for byte, because its UUID may be its hash. */
 #ifndef CLIENT_IMPORT_EVENT_H
 #define CLIENT_IMPORT_EVENT_H
@@ -8,8 +8,8 @@
 #include "client/import/zone.h"
 
 struct import_options {
-    const char *project;
-    const char *before, *timezone, *id; /* as given, or NULL */
+    const char *project, *source;
+    const char *before, *timezone, *id, *attempt; /* as given, or NULL */
     int64_t before_us;
     struct import_zone zone;
 };
@@ -34,7 +34,7 @@ int import_options_prepare(struct import_options *o, struct err *e) MUST_CHECK;
  * These two return NULL, or why the line is invalid. */
 const char *import_event_read(const struct import_options *o, struct slice record,
                               struct import_line *line, struct import_event *out);
-/* Applies --timezone and --id to event->text, which may then be in line->rewritten. */
+/* Applies --timezone, --id and --attempt to event->text, which may then be in line->rewritten. */
 const char *import_event_rewrite(const struct import_options *o, struct import_line *line,
                                  struct import_event *event);
 

@@ -15,9 +15,11 @@
 #include "os/text_file.h"
 #include "term/output.h"
 #include "term/progress.h"
+#include "term/question.h"
 #include "json/tolerant.h"
 
 #define LOG_EVERY_NS UINT64_C(10000000000)
+#define ANSWER_S     60
 
 struct file {
     struct import_files *run;
@@ -86,6 +88,13 @@ static const char *add_line(struct file *f, struct slice record, struct err *e)
     }
     if (event.found) {
         import_warnings_add(run->warnings, f->name, f->line, &event);
+    }
+    if (run->asks && run->warnings->warned_of_overlap) {
+        run->asks = false;
+        if (!question_continue(IMPORT_VERB, "Import the overlapping events too?", ANSWER_S)) {
+            run->declined = run->stopped = true;
+            return NULL;
+        }
     }
     if (run->preview == NULL) {
         run->stopped = !import_add(run->import, f->name, f->line, event.text);

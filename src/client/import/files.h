@@ -22,6 +22,8 @@ struct import_files {
     uint64_t logged_ns;
     bool checking;     /* it only looks for the column of --id, and reports nothing else */
     bool lacks_column; /* a file has no such column */
+    bool asks;         /* whether to continue, at the first overlap with live events */
+    bool declined;     /* the answer was no */
     bool stopped;      /* the import cannot continue */
 };
 

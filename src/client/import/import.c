@@ -213,6 +213,12 @@ bool import_finish(struct import *im)
     return true;
 }
 
+void import_cancel(struct import *im)
+{
+    im->batch[im->filling].count = 0;
+    (void)import_finish(im);
+}
+
 int import_open(struct import **out, const struct client *client, uint64_t retry_s,
                 const struct client_request *request, struct import_totals *totals, struct err *e)
 {

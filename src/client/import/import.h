@@ -29,5 +29,7 @@ void import_close(struct import *im);
 bool import_add(struct import *im, const char *file, uint64_t number, struct slice text);
 /* Waits until every line is acknowledged or reported. */
 bool import_finish(struct import *im);
+/* Drops the lines that are not sent yet, and waits for the others, so that the totals are right. */
+void import_cancel(struct import *im);
 
 #endif

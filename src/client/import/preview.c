@@ -8,6 +8,7 @@
 #include "base/text.h"
 #include "base/timefmt.h"
 #include "client/import/convert.h"
+#include "events/ingest/identity.h"
 #include "events/ingest/internal.h"
 #include "term/output.h"
 #include "json/tolerant.h"
@@ -44,7 +45,8 @@ static int parse(struct capture_batch *b, const struct project *project, struct 
     return import_parse(b, line, e);
 }
 
-bool import_preview_uuid(const char *project, struct slice line, struct uuid *out)
+bool import_preview_uuid(const char *project, const char *source, struct slice line,
+                         struct uuid *out)
 {
     struct project named = {0};
     struct capture_batch b;
@@ -54,6 +56,9 @@ bool import_preview_uuid(const char *project, struct slice line, struct uuid *ou
     int r = parse(&b, &named, line, &e);
     bool valid = r == 0 && b.count > 0 && b.event->outcome == CAPTURE_STORED;
     *out = valid ? b.event->ev.uuid : (struct uuid){0};
+    if (valid && source != NULL && uuid_is_zero(out)) {
+        identity_derive(slice_cstr(project), slice_cstr(source), b.event->ev.message_id, out);
+    }
     arena_free(&b.arena);
     free(b.event);
     return r == 0;

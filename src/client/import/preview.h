@@ -25,9 +25,11 @@ struct import_preview {
 /* Fails if the line is invalid. `format` is a static string. */
 int import_preview_add(struct import_preview *p, const char *format, struct slice line,
                        struct err *e) MUST_CHECK;
-/* The UUID that the server reads or derives from a line; zero if a message ID stands for it.
+/* The UUID that the server reads or derives from a line. It is zero for an invalid line, and if
+ * `source` is NULL, also where a message ID stands for it.
  * These two return false if memory ran out. */
-bool import_preview_uuid(const char *project, struct slice line, struct uuid *out);
+bool import_preview_uuid(const char *project, const char *source, struct slice line,
+                         struct uuid *out);
 /* `more` ends the totals, as text or as JSON fields. */
 bool import_preview_print(struct import_preview *p, bool json, uint64_t invalid, bool complete,
                           const char *more);

@@ -19,7 +19,8 @@ struct import_project {
     char unchecked[400]; /* which warnings are left out, and why; or empty */
 };
 
-/* `path` is the project's in the API, and `source` that of the import. *out starts zeroed. */
+/* `path` is the project's in the API. Events of `source` and of the default source do not count as
+ * live. *out starts zeroed. */
 void import_project_read(const struct client *client, const char *path, const char *source,
                          struct import_project *out);
 void import_project_free(struct import_project *p);

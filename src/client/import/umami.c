@@ -118,6 +118,11 @@ static const char *convert(struct import_table *t, const struct import_row *row,
     }
     bool escaped = escape_cells(t, cells, v);
     struct import_call call = {SLICE("track"), event_name(v), v[USER], v[VISITOR], t->time_us};
+    if (escaped && call.event.len == 0) {
+        return slice_eq(cells[TYPE], SLICE("2"))
+                   ? "event_name is empty"
+                   : "event_type is not a number from 1 to 5, and event_name is empty";
+    }
     const char *invalid = escaped ? import_open_call(b, &call) : "out of memory";
     if (invalid != NULL) {
         return invalid;

@@ -181,7 +181,8 @@ static void check_period(struct import_warnings *w, const struct import_event *e
     int64_t time_us = event->time_us;
     /* Such a row is deduplicated. It also keeps its source, so the files of the same export that
      * were imported earlier look like live events, and --before would leave out all the others. */
-    bool keeps_identity = event->is_own_export && w->options->id == NULL;
+    bool keeps_identity =
+        event->is_own_export && w->options->id == NULL && w->options->attempt == NULL;
     char when[TIMEFMT_US_LEN + 1];
 
     /* Exports often cut times to whole seconds, so the limit is cut too. */
@@ -248,6 +249,12 @@ static void check_webhooks(struct import_warnings *w, struct slice escaped_name)
 void import_warnings_add(struct import_warnings *w, const char *file, uint64_t line,
                          const struct import_event *event)
 {
+    if (!w->has_events && w->options->attempt != NULL) {
+        output_error(IMPORT_VERB,
+                     "warning: --attempt gives the events new IDs, so those of erased users and "
+                     "other deleted events return, and any that the project still has under other "
+                     "IDs count twice");
+    }
     w->has_events = true;
     w->file.name = file;
     w->file.line = line;

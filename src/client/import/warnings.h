@@ -1,4 +1,4 @@
-/* Warns of the effects that cannot be undone, at the first event that shows each, and before that
+/* Warns of the effects that are hard to undo, at the first event that shows each, and before that
  * event is sent. A dry run and an import print the same warnings. None changes the exit code. */
 #ifndef CLIENT_IMPORT_WARNINGS_H
 #define CLIENT_IMPORT_WARNINGS_H

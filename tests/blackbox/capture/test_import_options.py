@@ -126,7 +126,8 @@ def test_different_rows_that_share_an_id_get_a_warning(client, workdir):
     (workdir / "early").write_text(HEADER + hat)
     (workdir / "late").write_text(HEADER + scarf)
     (workdir / "copy").write_text(HEADER + hat)
-    assert run(client.server, client, workdir / "early", workdir / "copy", *flags) == ((0, 2, 0), "")
+    totals, messages = run(client.server, client, workdir / "early", workdir / "copy", *flags)
+    assert totals == (0, 2, 0) and re.fullmatch("tallyman import: nothing was new.*\n", messages)
     totals, warning = run(client.server, client, workdir / "early", workdir / "late", *flags)
     assert totals == (0, 2, 0) and f'late:2: this row differs from line 2 of "{workdir / "early"}", but' in warning
 

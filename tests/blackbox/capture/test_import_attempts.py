@@ -1,0 +1,145 @@
+"""Undoing an import, --attempt, and the question at an overlap."""
+import contextlib
+import hashlib
+import json
+import os
+import pty
+import re
+import select
+import subprocess
+import time
+import uuid
+
+import pytest
+
+from both_engines import EAGER, engines, serving
+from capture_kit import rfc3339
+from conftest import BINARY, ROOT
+from person_client import Persons, event
+from test_import import line
+from test_import_options import HEADER, dry_run, each_format, load
+from test_import_services import lines, umami
+from waiting import HANG_SECONDS
+
+pytestmark = pytest.mark.costly
+PAGE = (ROOT / "docs/guides/undo-an-import.md").read_text()
+
+
+@pytest.fixture(scope="module")
+def server():
+    with serving("embedded") as running:
+        yield running
+
+
+@pytest.fixture
+def client(server):
+    return Persons(server)
+
+
+def own_export(at):
+    return line(uuid=str(uuid.uuid4()), type="capture", source="web", message_id="m", timestamp=at, received_at=at)
+
+
+def segment(at):
+    return lines([{"type": "page", "userId": "u", "timestamp": at, "messageId": "1"}])
+
+
+def test_each_attempt_has_its_own_repeatable_ids(client):
+    at = "2024-01-31 12:00:00"
+    cases = [*([text] for text in each_format(at)), [own_export(at)], [f"{HEADER}e,u,{at},7,\n", "--id", "order_id"],
+             [segment(at), "--source", "web"], [segment(at), "--source", "app"]]
+    for case in cases:
+        for attempt in ([], ["--attempt", "2"], ["--attempt", "zweiter Versuch ü"]):
+            totals, messages = load(client, *case, *attempt)
+            assert totals == (1, 0, 0) and ("erased users" in messages) == bool(attempt) and "Undo" not in messages
+        totals, messages = load(client, *case, "--attempt", "2", "--timezone", "Asia/Seoul")
+        assert totals == (0, 1, 0) and "Undo an import" in messages
+    assert load(client, line(distinct_id="") + "{]\n", "--attempt", "2", check=4)[0] == (0, 0, 2)
+    assert "needs a name" in client.server.cli("import", client.name, "-", "--attempt", "", input="", check=2).stderr
+
+
+def test_the_uuid_of_an_attempt_never_changes(client):
+    original = "018d5f3a-0000-7000-8000-0000000000aa"
+    digest = bytearray(hashlib.sha256(f"--attempt\0two\0{original}".encode()).digest()[:16])
+    digest[6], digest[8] = digest[6] & 15 | 128, digest[8] & 63 | 128
+    load(client, line(uuid=original.upper()), "--attempt", "two")
+    client.settle()
+    assert [row["uuid"] for row in client.view("events")] == [str(uuid.UUID(bytes=bytes(digest)))]
+
+
+def test_an_attempt_overlaps_the_live_events_that_would_have_been_its_duplicates(client):
+    client.capture(distinct_id="live")
+    client.settle()
+    later = rfc3339(time.time() + 5)
+    for case in ([own_export(later)], [segment(later), "--source", "web"]):
+        assert "overlaps" not in dry_run(client, *case)
+        assert "overlaps" in dry_run(client, *case, "--attempt", "2")
+
+
+def test_an_umami_row_without_a_name_names_its_column(client):
+    totals, messages = load(client, umami("s,,view,,/,", "s,,2,,/,", "s,,custom,signup,/,"), check=4)
+    assert totals == (1, 0, 2) and ":2: event_type is not a number" in messages and ":3: event_name is" in messages
+
+
+@pytest.mark.parametrize("flags, answers, imported", [
+    ([], [b"\n", b"No\n"], 1000), ([], [b"y\n"], 1003), (["--yes"], [], 1003), (["--dry-run"], [], 0),
+    pytest.param([], [b""], 1003, marks=pytest.mark.slow, id="unanswered")])
+def test_a_terminal_is_asked_before_the_first_overlapping_row(client, workdir, flags, answers, imported):
+    client.send(event("live", at=time.time() - 60))
+    client.settle()
+    (workdir / "rows").write_text("".join(map(line, range(1001))) + "".join(
+        line(name, timestamp=rfc3339(time.time())) for name in "ab"))
+    keyboard, terminal = pty.openpty()
+    command = [BINARY, "import", client.name, workdir / "rows", "--data", client.server.data, "--json", *flags]
+    with subprocess.Popen(command, stdin=terminal, stderr=terminal, stdout=subprocess.PIPE) as process:
+        os.close(terminal)
+        screen, answered = b"", 0
+        with contextlib.suppress(OSError):  # reading fails once the command has ended
+            while select.select([keyboard], [], [], HANG_SECONDS)[0]:
+                screen += os.read(keyboard, 4096)
+                if answered < min(screen.count(b"yes or no"), len(answers)):
+                    os.write(keyboard, answers[answered])
+                    answered += 1
+        os.close(keyboard)
+        totals = json.loads(process.communicate(timeout=HANG_SECONDS)[0])
+    assert b"rows:1002: the import overlaps" in screen and screen.count(b"yes or no") == len(answers)
+    assert (totals.get("imported", 0), process.returncode) == (imported, int(b"No\n" in answers))
+    client.settle()
+    assert len(client.view("events")) == imported + 1
+
+
+@pytest.mark.parametrize("engine", [*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
+def test_the_statements_of_the_page_remove_one_import_and_nothing_else(engine):
+    def orders(name):
+        return HEADER + "".join(f"{name},u{n},2024-01-31,{n},\n" for n in range(20))
+
+    def counts(project):
+        server.settle()
+        report = project.call("get-trend", "trend", 200, {"to": "2024-02-01", "event_breakdown": True})
+        return {row["value"]: row["events"] for row in report["totals"]}
+
+    with serving(engine, "--query-table", "on", env=EAGER) as server:
+        site, other = Persons(server), Persons(server)
+        sql = server.clickhouse.everywhere if engine == "shards" else server.sql
+        server.allow_queries()
+        load(site, orders("earlier"))
+        load(site, orders("order"))
+        load(other, orders("order"))
+        site.capture("live", distinct_id="u1", timestamp="2024-01-31T00:00:00Z")
+        load(site, orders("refund"))
+        server.settle()
+        wrong = [row for row in site.view("events") if row["event"] in ("order", "refund")]
+        site.delete(wrong[0]["uuid"])
+        site.correct(wrong[1]["uuid"], {"event": "corrected", "distinct_id": "u", "timestamp": "2024-01-31T00:00:00Z"})
+        server.settle()
+        first, *_, last = sorted(row["received_at"] for row in wrong)
+        condition = re.search('condition="(.*)"', PAGE)[1].replace("bakery", site.name)
+        condition = condition.replace("$first", first).replace("$last", last)
+        count, deletion = (text.replace("$condition", condition) for text in re.findall('engine "(.*)"', PAGE))
+        assert sum(map(int, re.findall(r"events: (\d+)", sql(count)))) == 39
+        sql(deletion)
+        assert counts(site) == {"earlier": 20, "live": 1} and counts(other) == {"order": 20}
+        server.cli("status", check=0)
+        assert load(site, orders("order"))[0] == (0, 20, 0)
+        assert load(site, orders("order"), "--attempt", "2")[0] == (20, 0, 0)
+        assert counts(site) == {"earlier": 20, "live": 1, "order": 20}
