@@ -38,6 +38,12 @@ operation_fn pipeline_call_read, pipeline_call_edit;
 operation_fn pipeline_call_take_over;
 /* Refuses a key for some sources of the history if the row's webhook has others. */
 operation_fn webhook_check_sources;
+/* The limit of a new webhook, as in history/journal/sources.h. */
+int webhook_choose_sources(struct call *call, struct slice *out, struct err *e) MUST_CHECK;
+/* Appends a new webhook's limit to call->scratch, or with NULL any stored one. */
+void webhook_put_sources(struct call *call, const char *new_sources);
+/* Checks the input `names` against the row's sources, and may add a warning to the response. */
+operation_fn webhook_check_names;
 /* Makes call->scratch, a JSON object, the row's settings. */
 operation_fn pipeline_call_keep_settings;
 

@@ -1,120 +1,14 @@
 /* What webhooks add to the pipeline operations: settings, secrets, replays and dead letters. */
 #include "api/operations/pipelines.h"
 
-#include <stdio.h>
-
-#include "api/operations/sources_input.h"
 #include "base/base64.h"
 #include "base/text.h"
-#include "history/ingest/parse.h"
-#include "history/journal/sources.h"
 #include "http/head.h"
 #include "os/os.h"
 #include "pipeline/webhook.h"
 
 #define ROTATION_OVERLAP_MS (INT64_C(24) * 3600000)
 #define HEADERS_MAX         16
-#define NAME_SHOWN_BYTES    128
-
-/* ---- sources of the history ---- */
-
-int webhook_check_sources(struct call *call, struct err *e)
-{
-    const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
-    struct slice allowed = auth_sources(call->m->store, call->caller), sent;
-
-    if (allowed.ptr == NULL || source_find(p->source) != &history_source) {
-        return 0;
-    }
-    int r = history_source_limit(p, call->arena, &sent, e);
-    bool within = sent.ptr != NULL;
-    while (within && sent.len > 0) {
-        within = sources_include(allowed, text_take_until(&sent, ' '));
-    }
-    if (r == 0 && !within) {
-        r = err_set(e, ERR_FORBIDDEN, "this webhook has sources that this key cannot access");
-    }
-    return r;
-}
-
-/* A new webhook gets the sources that its creator chooses, or else all of the creator's own. */
-static int choose_sources(struct call *call, struct slice *out, struct err *e)
-{
-    const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
-    struct slice allowed = auth_sources(call->m->store, call->caller);
-    bool is_history = source_find(p->source) == &history_source;
-
-    *out = is_history ? allowed : (struct slice){0};
-    if (!call_input(call, "sources")->given) {
-        return 0;
-    }
-    if (!is_history) {
-        return err_set(e, ERR_INVALID_REQUEST,
-                       "sources applies only to the source history (--source history)");
-    }
-    int r = sources_input_read(call, ERR_INVALID_REQUEST, out, e);
-    for (struct slice rest = *out; r == 0 && rest.len > 0;) {
-        r = sources_check(allowed, text_take_until(&rest, ' '), e);
-    }
-    return r;
-}
-
-/* An existing webhook keeps its sources, whoever changes it. */
-static void put_sources(struct call *call, const char *new_sources)
-{
-    const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
-    struct slice stored;
-
-    if (new_sources != NULL) {
-        jw_words(&call->scratch, "sources", new_sources);
-    } else if (json_member(slice_cstr(p->settings), SLICE("sources"), &stored)) {
-        jw_raw(&call->scratch, "sources", stored);
-    }
-}
-
-static bool can_name_a_stream(struct slice name)
-{
-    if (text_has(name, "/") && !parse_valid_name(text_take_until(&name, '/'))) {
-        return false;
-    }
-    return parse_valid_name(name);
-}
-
-static void warn_of_name(struct call *call, struct slice name)
-{
-    char text[NAME_SHOWN_BYTES + 256];
-
-    name = text_shorten(name, NAME_SHOWN_BYTES);
-    (void)snprintf(text, sizeof text,
-                   "no stream can have the name \"%.*s\", so it matches nothing. A name is an "
-                   "exact STREAM or SOURCE/STREAM of a-z, 0-9, _, . and -. To send whole sources, "
-                   "create a webhook with sources (--sources)",
-                   (int)name.len, name.ptr);
-    jw_cstr(call->out, "warning", text);
-}
-
-/* A name with another source would silently match nothing. So would one that no stream can have,
- * but for compatibility the first of those only gets a warning. */
-static int check_names(struct call *call, struct err *e)
-{
-    const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
-    struct json_iter it = json_iter_array(call_input(call, "names")->text);
-    bool may_warn = source_find(p->source) == &history_source;
-    struct slice limit;
-    int r = history_source_limit(p, call->arena, &limit, e);
-
-    for (struct slice name; r == 0 && json_next_element(&it, &name);) {
-        r = call_unescape(call, name, &name, e);
-        if (r == 0 && may_warn && !can_name_a_stream(name)) {
-            warn_of_name(call, name);
-            may_warn = false;
-        }
-        if (r == 0 && text_has(name, "/")) {
-            r = sources_check_read(limit, text_take_until(&name, '/'), e);
-        }
-    }
-    return r;
-}
 
 /* ---- settings ---- */
 
@@ -249,7 +143,7 @@ static int store_settings(struct call *call, const char *new_sources, struct err
         return err_set(e, ERR_INVALID_REQUEST, "names does not apply to the source artifacts");
     }
     jw_object(&call->scratch, NULL);
-    put_sources(call, new_sources); /* first, so that settings with readable names have them */
+    webhook_put_sources(call, new_sources); /* first, so that readable names come with them */
     if (call_input(call, "url")->given) {
         r = store_url(call, e);
     } else {
@@ -264,7 +158,7 @@ static int store_settings(struct call *call, const char *new_sources, struct err
     }
     jw_end_object(&call->scratch);
     r = r != 0 ? r : pipeline_call_keep_settings(call, e);
-    return r != 0 || !names->given ? r : check_names(call, e);
+    return r != 0 || !names->given ? r : webhook_check_names(call, e);
 }
 
 static int issue_secret(struct call *call, struct err *e)
@@ -312,7 +206,7 @@ static int create_webhook(struct call *call, struct err *e)
     /* Events are held from this transaction on, so their cursor must not be older. */
     int r = source_find(c->row.source) == &events_source ? find_start(call, e) : 0;
     c->row.cursor = c->start;
-    r = r != 0 ? r : choose_sources(call, &sources, e);
+    r = r != 0 ? r : webhook_choose_sources(call, &sources, e);
     r = r != 0 ? r : store_settings(call, sources.ptr, e);
     r = r != 0 ? r : issue_secret(call, e);
     return r != 0 ? r : activate(call, e);
