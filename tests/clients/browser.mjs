@@ -14,16 +14,22 @@ import { HANG_MS } from './server.mjs'
 const MODULES = path.join(path.dirname(createRequire(import.meta.url).resolve('playwright-core/package.json')), '..')
 // The full browser builds a window for each context, which takes five times the CPU time.
 export const CHROMIUM = process.env.CHROMIUM ?? '/usr/bin/chromium-headless-shell'
+// posthog-js ignores HeadlessChrome. A context's own user agent would revert to that while a page unloads.
+const USER_AGENT = 'Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36'
 const FLAGS = ['--headless', '--no-sandbox', '--disable-gpu', '--disable-quic', '--no-first-run',
   '--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-proxy-server',
-  '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1']
+  '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1', `--user-agent=${USER_AGENT}`]
+
+// Visitors' browsers have the back/forward cache, but Playwright cannot control a page that is restored from it.
+export const launch = ({ backForwardCache = false } = {}) => chromium.launch({
+  executablePath: CHROMIUM, headless: true, args: backForwardCache ? [...FLAGS, '--enable-bfcache'] : FLAGS,
+  ignoreDefaultArgs: backForwardCache ? ['--disable-back-forward-cache'] : [],
+  handleSIGINT: false, handleSIGTERM: false, handleSIGHUP: false,
+})
 
 let running
 export const launched = () => {
-  running ??= chromium.launch({
-    executablePath: CHROMIUM, headless: true, args: FLAGS,
-    handleSIGINT: false, handleSIGTERM: false, handleSIGHUP: false,
-  })
+  running ??= launch()
   return running
 }
 

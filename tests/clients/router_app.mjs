@@ -5,8 +5,7 @@ import { bundle, launched } from './browser.mjs'
 import { HANG_MS } from './server.mjs'
 
 // posthog-js ignores browsers that look automated.
-const USER_AGENT = 'Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36'
-const NOT_AUTOMATED = 'delete Navigator.prototype.webdriver; delete Navigator.prototype.userAgentData'
+export const NOT_AUTOMATED = 'delete Navigator.prototype.webdriver; delete Navigator.prototype.userAgentData'
 
 const SOURCE = `
 import { createElement as h } from 'react'
@@ -54,13 +53,18 @@ export async function startApp(world) {
 }
 
 export async function newVisitor(where, failures, options = {}) {
-  const context = await (await launched()).newContext({ userAgent: USER_AGENT, ...options })
+  const context = await (await launched()).newContext(options)
   await context.addInitScript(NOT_AUTOMATED)
   const page = await context.newPage()
   page.setDefaultTimeout(HANG_MS)
   page.on('pageerror', (error) => failures.push(`${where}: ${error.message}`))
   page.on('request', (r) => /^(data:|http:\/\/127\.0\.0\.1:)/.test(r.url()) || failures.push(`${where}: ${r.url()}`))
   page.on('response', (r) => r.status() >= 400 && failures.push(`${where}: ${r.status()} for ${r.url()}`))
+  page.on('requestfailed', (r) => {
+    const { errorText } = r.failure()
+    // Leaving a page aborts its requests.
+    if (errorText !== 'net::ERR_ABORTED') failures.push(`${where}: ${errorText} for ${r.url()}`)
+  })
   return page
 }
 

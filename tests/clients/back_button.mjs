@@ -1,0 +1,44 @@
+// A visitor of a site with ordinary pages follows a link and goes back, and the browser restores the page from memory.
+import assert from 'node:assert/strict'
+import { launch } from './browser.mjs'
+import { backListener, guideSnippet } from './printed.mjs'
+import { NOT_AUTOMATED, startApp } from './router_app.mjs'
+import { HANG_MS, Tallyman, until } from './server.mjs'
+import { standalone } from './standalone.mjs'
+
+standalone("back button: a restored page is a view only with the guide's listener", async (world) => {
+  const server = new Tallyman(world.dir, 'back')
+  world.closing.push(() => server.stop())
+  await server.start()
+  const browser = await launch({ backForwardCache: true })
+  world.closing.push(() => browser.close())
+  const { app, url } = await startApp(world)
+  const sites = [['plain', '', ['list', 'item']], ['listening', backListener(), ['list', 'item', 'list']]]
+  for (const [name, listener, expected] of sites) {
+    const snippet = guideSnippet(server.url, await server.project(name))
+    await server.cli('project', 'set', name, '--enrich')
+    app.get(`/${name}/:page`, (_, res) => res.send(`<!doctype html><title>Shop</title>${snippet}<script>${listener}
+      addEventListener('pageshow', (event) => event.persisted && posthog.capture('restored'))</script><a href="item">Item</a>`))
+    const stored = (event, count) => until(`${name} has ${count} of ${event}`, async () => {
+      const rows = await server.query(`SELECT properties FROM events WHERE event = '${event}' ORDER BY timestamp`, name)
+      return rows.length >= count && rows.map((row) => JSON.parse(row.properties))
+    }, { pause: 1000 })
+
+    const page = await browser.newPage({ timezoneId: 'Asia/Kolkata' })
+    page.setDefaultTimeout(HANG_MS)
+    await page.addInitScript(NOT_AUTOMATED)
+    await page.goto(`${url}/${name}/list`)
+    await stored('$pageview', 1)
+    await page.click('a')
+    await stored('$pageview', 2)
+    await stored('$pageleave', 1)
+    await page.evaluate('void setTimeout(() => history.back())') // goBack() would wait for a load event
+    await stored('restored', 1)
+    const views = await stored('$pageview', expected.length)
+    assert.deepEqual(views.map((view) => [view.$pathname, view.$geoip_country_code]),
+      expected.map((path) => [`/${name}/${path}`, 'IN']))
+    await page.close()
+  }
+  await browser.close()
+  await server.stop()
+}, { pool: 'browser' })
