@@ -1,5 +1,6 @@
 // What a new project meets first: the snippets, the switch for countries, an example query and the list of persons.
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { HANG_MS } from '../../tests/clients/server.mjs';
 import { choose, shows } from './analytics.mjs';
@@ -72,5 +73,19 @@ export function setupTests() {
     await open('query/atlas');
     await click('Next pages');
     await shows(rows.locator('td'), ['/pricing', '2', '(exit)', '1', '/docs', '1']);
+  });
+
+  test('setup: an email address stays on one line in the list of persons', async () => {
+    const email = 'maria.fernandez@example.com';
+    await send([{ event: '$identify', distinct_id: randomUUID(), properties: { $anon_distinct_id: randomUUID(), $set: { email } } },
+      { event: 'visit', distinct_id: randomUUID() }]);
+    await open('projects/atlas/persons');
+    await see(email, rows);
+    const lines = await rows.getByText(email).evaluateAll((cells) => cells.map((cell) => {
+      const range = document.createRange();
+      range.selectNodeContents(cell);
+      return range.getClientRects().length;
+    }));
+    assert.deepEqual(lines, [1, 1]);
   });
 }

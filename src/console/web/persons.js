@@ -64,7 +64,7 @@ function search(signal, project) {
     columns: [
       ['Person', (row) => link(displayName(row), personRoute(project, row.distinct_ids[0]))],
       ['Email', (row) => row.email],
-      ['IDs', (row) => preview(row.distinct_ids.join(', ')), 'wide'],
+      ['IDs', (row) => preview(row.distinct_ids.join(', ')), 'narrow'],
       ['Kind', kindBadge],
       ['Last seen', (row) => time(row.last_seen), 'number'],
     ],

@@ -139,7 +139,7 @@ export function setupTab(signal, project) {
   const all = snippets(token, location.origin, options);
   const withHashRoutes = snippets(token, location.origin, [...options, HASH_ROUTES]);
   const names = Object.keys(all);
-  const snippet = div('padded', codeBlock(all[names[0]]));
+  const snippet = div('padded snippet', codeBlock(all[names[0]]));
   const sdk = select(
     names.map((name) => [name, name]),
     names[0],
