@@ -1,6 +1,6 @@
-/* Enrichment adds to a PostHog event what PostHog's server would: the country, `$os`, and `$set` and
- * `$set_once` entries for the profile. They go into the event's text, so that persons, webhooks and
- * `person build` treat them like values from the client.
+/* Enrichment adds to a PostHog event what PostHog's server would: the country, `$os`, and `$set`
+ * and `$set_once` entries for the profile. They go into the event's text, so that persons, webhooks
+ * and `person build` treat them like values from the client.
  *
  * Invariant: nothing that the client sent is replaced, and no address is added. */
 #include "events/ingest/posthog_fields.h"
