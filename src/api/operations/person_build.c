@@ -89,7 +89,7 @@ static int read_page(struct call *call, struct err *e)
     struct build *b = call->state;
     int r = read_stage(call, e);
 
-    if (r == 0 && b->stage == WAITING) {
+    if (r == 0 && b->stage != RESETTING) {
         manage_flush_events(call->m, call->project);
     }
     if (r != 0 || b->stage == RESETTING || b->stage == WAITING) {

@@ -3,10 +3,11 @@
  *   head (query, Content-Encoding) -> decode.c -> json_event_check -> the dialect's parser
  *   -> finish.c
  *
- * small.c decides where a small body is parsed. A large one goes to a worker, which sees the batch and nothing else. Memory: a compressed body reserves four
- * times its size beforehand; what decoding and parsing really took is reserved when they are done,
- * so that no more than one request a worker is ever unreserved, and that one is bounded by
- * decoded_bytes_max. Not to be had: 503 or 429, nothing stored.
+ * small.c decides where a small body is parsed. A large one goes to a worker, which sees the batch
+ * and nothing else. Memory: a large body reserves four times its size beforehand; what decoding and
+ * parsing really took is reserved when they are done, so that no more than one such request a
+ * worker is ever unreserved, and that one is bounded by decoded_bytes_max. Not to be had: 503 or
+ * 429, nothing stored.
  *
  * A body that ended early never gets here (the front: cases C52). */
 #include "base/ensure.h"

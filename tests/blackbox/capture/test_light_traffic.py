@@ -73,6 +73,10 @@ def test_nothing_that_needs_held_events_waits_for_the_interval(make_server, work
     def find(user):
         wait_for(lambda: site.request("GET", f"persons?distinct_id={user}").status == 200)
 
+    def build(user):
+        wait_for(lambda: site.server.cli("person", "build", site.name, check=0) and
+                 user in site.sql("SELECT distinct_id FROM tallyman.events_v2").split())
+
     def rebuild(_):
         site.server.cli("person", "rebuild", site.name, "--yes", check=0)
 
@@ -81,10 +85,11 @@ def test_nothing_that_needs_held_events_waits_for_the_interval(make_server, work
                              for file in manifest["files"] for row in site.read_file(manifest, file)))
 
     with S3Relay(minio) as relay:
-        site = Export(make_server(*server_flags(workdir), env=ENV), minio, relay)
+        server = make_server(*server_flags(workdir), env=ENV)
+        site = Export(server, minio, relay, Far(server).ask)
         site.server.settle()
         use_up_the_burst(site)
-        for step in find, rebuild, export:
+        for step in find, build, rebuild, export:
             if step is export:
                 site.create()
             start, inserts = time.monotonic(), 0
