@@ -11,7 +11,7 @@ SQL_FILE(loss_check_sql, "src/pipeline/loss_check.sql");
 int loss_check_known(struct sqlite3 *db, const struct event_range *range, struct err *e)
 {
     const struct sql_value *values =
-        SQL_VALUES({"lost days", .sql = LOST_DAYS}, {"has expired", .sql = DAY_HAS_EXPIRED},
+        SQL_VALUES({"lost days", .sql = LOST_DAYS("?1")}, {"has expired", .sql = DAY_HAS_EXPIRED},
                    {"is newest", .sql = MUTATION_IS_NEWEST});
     const struct sql_arg *args =
         SQL_ARGS(SQL_INT(range->project), SQL_INT(range->from_ms), SQL_INT(range->all_from_ms),

@@ -35,3 +35,14 @@ int sql_parts_numbers(struct sqlite3 *db, const struct sql_scope *scope, const c
     buf_free(&text);
     return r;
 }
+
+int sql_parts_prepare(struct sqlite3 *db, const struct sql_scope *scope, const char *sql,
+                      struct sqlite3_stmt **out, struct err *e)
+{
+    struct buf text = {0};
+    int r = expand(&text, scope, sql, e);
+
+    r = r != 0 ? r : db_prepare(db, text.ptr, out, e);
+    buf_free(&text);
+    return r;
+}

@@ -11,5 +11,8 @@ int sql_parts_run(struct sqlite3 *db, const struct sql_scope *scope, const char 
                   const struct sql_arg *args, struct err *e) MUST_CHECK;
 int sql_parts_numbers(struct sqlite3 *db, const struct sql_scope *scope, const char *sql,
                       const struct sql_arg *args, int64_t *out, struct err *e) MUST_CHECK;
+/* For a statement that stays prepared. The caller finalizes it. */
+int sql_parts_prepare(struct sqlite3 *db, const struct sql_scope *scope, const char *sql,
+                      struct sqlite3_stmt **out, struct err *e) MUST_CHECK;
 
 #endif

@@ -24,6 +24,7 @@
 #include "store/persons/person_index.h"
 #include "store/queue/quarantine.h"
 #include "store/schema.h"
+#include "store/sql_parts.h"
 
 #define CACHE_KIB        (64 * 1024)
 #define SPACE_BACK_BYTES (4u << 20) /* free on the disk: intake may be tried again */
@@ -190,7 +191,7 @@ static int open_database(struct store *s, const char *path, struct err *e)
         r = person_index_open(s->db, e);
     }
     for (int i = 0; r == 0 && i < ST_COUNT; i++) {
-        r = db_prepare(s->db, statement_text[i], &s->st[i], e);
+        r = sql_parts_prepare(s->db, &delivered_parts, statement_text[i], &s->st[i], e);
     }
     return r;
 }

@@ -1,4 +1,5 @@
-/* An event is counted in the transaction that removes it from the queue, so exactly once. */
+/* Runs the statements of delivered.sql, which begins with an example.
+ * An event is counted in the transaction that removes it from the queue, so exactly once. */
 #include "store/queue/delivered.h"
 
 #include <stdio.h>
@@ -8,12 +9,19 @@
 #include "store/internal.h"
 #include "store/mutations/mutation.h"
 #include "store/persons/persons.h"
-#include "store/sql.h"
+#include "store/sql_parts.h"
 #include "store/verify/verify_internal.h"
 
-/* An event that may have been removed or given up earlier must not make up for this loss. */
-#define HAS_EVENT \
-    " AND ?2 BETWEEN first_id AND lost_through AND ?2 > max(removed_through, accepted_through)"
+SQL_FILE(delivered_sql, "src/store/queue/delivered.sql");
+
+_Static_assert(MUTATION_ERROR_LOST + 3 == 0, "as in `lost correction`");
+
+static const struct sql_value values[] = {
+    {"lost days", .sql = LOST_DAYS(":project")},
+    {"has expired", .sql = DAY_HAS_EXPIRED},
+    {0},
+};
+const struct sql_scope delivered_parts = {delivered_sql, values, NULL};
 
 int delivered_save(struct store *s, int64_t project, const struct delivered_day *sum, struct err *e)
 {
@@ -21,12 +29,14 @@ int delivered_save(struct store *s, int64_t project, const struct delivered_day 
         return 0;
     }
     bool any = sum->events > 0;
-    return sql_each_prepared(
-        s->st[ST_DELIVERED_ADD],
-        SQL_ARGS(SQL_INT(project), SQL_INT(sum->day), SQL_INT(sum->events), SQL_INT(sum->revisions),
-                 SQL_INT(any ? sum->first_id : INT64_MAX), SQL_INT(any ? sum->last_id : 0),
-                 SQL_INT(any ? sum->oldest_day : sum->day)),
-        NULL, NULL, e);
+    return sql_each_prepared(s->st[ST_DELIVERED_ADD],
+                             SQL_ARGS(NAMED_INT(":project", project), NAMED_INT(":day", sum->day),
+                                      NAMED_INT(":events", sum->events),
+                                      NAMED_INT(":revisions", sum->revisions),
+                                      NAMED_INT(":first_id", any ? sum->first_id : INT64_MAX),
+                                      NAMED_INT(":last_id", any ? sum->last_id : 0),
+                                      NAMED_INT(":oldest_day", any ? sum->oldest_day : sum->day)),
+                             NULL, NULL, e);
 }
 
 int delivered_count(struct store *s, int64_t project, struct delivered_day *sum, int64_t event_id,
@@ -86,70 +96,65 @@ void delivered_read_loss(const char *data, char out[LOSS_DETAIL_BYTES])
 int delivered_lost_day(struct sqlite3 *db, int64_t project, int64_t event_id, int64_t *day,
                        struct err *e)
 {
-    return sql_numbers(db, "SELECT day FROM " LOST_DAYS " AND missing > 0" HAS_EVENT,
-                       SQL_ARGS(SQL_INT(project), SQL_INT(event_id)), day, e);
+    return sql_parts_numbers(
+        db, &delivered_parts, "{{day of a lost event}}",
+        SQL_ARGS(NAMED_INT(":project", project), NAMED_INT(":event_id", event_id)), day, e);
 }
 
-/* The IDs that a restore has skipped are not counted. */
 int delivered_expect_removal(struct store *s, struct slice found, struct err *e)
 {
-    return sql_run(s->db,
-                   "WITH copy AS (SELECT DISTINCT value ->> 'project' AS name,"
-                   " 0 + (value ->> 'day') AS day, 0 + (value ->> 'id') AS id"
-                   " FROM json_each(?1, '$.counted'))"
-                   " UPDATE delivered_days AS d SET copies = copies + c.events FROM"
-                   " (SELECT p.id, day, count(*) AS events FROM copy JOIN projects p USING (name)"
-                   "  WHERE NOT EXISTS(SELECT 1 FROM meta m WHERE m.name GLOB 'gap_*'"
-                   "   AND copy.id >= 0 + substr(m.name, 5) AND copy.id < m.value) GROUP BY 1, 2) c"
-                   " WHERE d.project = c.id AND d.day = c.day",
-                   SQL_ARGS(SQL_TEXT(found)), e);
+    return sql_parts_run(s->db, &delivered_parts, "{{expect the removal of copies}}",
+                         SQL_ARGS(NAMED_TEXT(":found", found)), e);
 }
 
 int delivered_accept_losses(struct store *s, struct err *e)
 {
-    int r = db_exec(
-        s->db,
-        "UPDATE delivered_days SET missing = 0, removed = 0, accepted_through = lost_through"
-        " WHERE missing + removed > 0",
-        e);
+    int r = sql_parts_run(s->db, &delivered_parts, "{{accept lost events}}", NULL, e);
 
-    return r != 0
-               ? r
-               : sql_run(s->db, "UPDATE mutation_audit SET error_code = ?1 WHERE error_code = -3",
-                         SQL_ARGS(SQL_INT(MUTATION_ERROR_GIVEN_UP)), e);
+    if (r != 0) {
+        return r;
+    }
+    return sql_parts_run(s->db, &delivered_parts, "{{accept lost corrections}}",
+                         SQL_ARGS(NAMED_INT(":given_up", MUTATION_ERROR_GIVEN_UP)), e);
 }
 
 /* ---- accepting an event again ---- */
 
-static int has_row(struct sqlite3_stmt *st, struct err *e)
+static int note_row(void *found, struct sqlite3_stmt *row, struct err *e)
 {
-    int r = db_step(st, "look for lost events", e);
+    (void)row;
+    (void)e;
+    *(bool *)found = true;
+    return 1;
+}
 
-    sqlite3_reset(st);
-    return r;
+/* Returns 1, 0 or an error. */
+static int has_row(struct sqlite3_stmt *st, const struct sql_arg *args, struct err *e)
+{
+    bool found = false;
+    int r = sql_each_prepared(st, args, note_row, &found, e);
+
+    return r != 0 ? r : found;
 }
 
 int delivered_ever_lost(struct store *s, int64_t project, struct err *e)
 {
-    db_bind_int(s->st[ST_EVER_LOST], 1, project);
-    return has_row(s->st[ST_EVER_LOST], e);
+    return has_row(s->st[ST_EVER_LOST], SQL_ARGS(NAMED_INT(":project", project)), e);
 }
 
 int delivered_may_be_lost(struct store *s, struct slice project, const struct queue_event *ev,
                           int64_t *event_id, struct err *e)
 {
-    struct sqlite3_stmt *st = s->st[ST_MAY_BE_LOST];
     int r = receipts_find(s, ev->project, &ev->uuid, event_id, e);
 
     if (r > 0) {
         const struct uuid user = person_id_hash(project, ev->distinct_id);
 
-        db_bind_int(st, 1, ev->project);
-        db_bind_int(st, 2, *event_id);
-        db_bind_blob(st, 3, slice_of(ev->uuid.byte, sizeof ev->uuid));
-        db_bind_text(st, 4, project);
-        db_bind_blob(st, 5, slice_of(user.byte, sizeof user));
-        r = has_row(st, e);
+        r = has_row(s->st[ST_MAY_BE_LOST],
+                    SQL_ARGS(NAMED_INT(":project", ev->project), NAMED_INT(":event_id", *event_id),
+                             NAMED_UUID(":uuid", &ev->uuid), NAMED_TEXT(":project_name", project),
+                             NAMED_UUID(":user_hash", &user)),
+                    e);
     }
     if (r <= 0) {
         *event_id = 0;
@@ -161,8 +166,10 @@ int delivered_forget(struct store *s, const struct queue_event *ev, int64_t even
 {
     struct account_project *p;
     int r =
-        sql_run(s->db, "DELETE FROM receipts WHERE project = ?1 AND uuid = ?2 AND event_id = ?3",
-                SQL_ARGS(SQL_INT(ev->project), SQL_UUID(&ev->uuid), SQL_INT(event_id)), e);
+        sql_parts_run(s->db, &delivered_parts, "{{remove the receipt}}",
+                      SQL_ARGS(NAMED_INT(":project", ev->project), NAMED_UUID(":uuid", &ev->uuid),
+                               NAMED_INT(":event_id", event_id)),
+                      e);
 
     if (r != 0 || sqlite3_changes(s->db) == 0) {
         return r;
@@ -173,16 +180,12 @@ int delivered_forget(struct store *s, const struct queue_event *ev, int64_t even
     }
     p->d_receipts--;
     s->account.job.receipts--;
-    /* A later deletion would not reach a webhook's copy under the old ID. */
-    r = sql_run(s->db, "DELETE FROM events_held WHERE id = ?1", SQL_ARGS(SQL_INT(event_id)), e);
+    r = sql_parts_run(s->db, &delivered_parts, "{{remove the held copy}}",
+                      SQL_ARGS(NAMED_INT(":event_id", event_id)), e);
     if (r != 0) {
         return r;
     }
-    /* If nothing is missing, the day has lost events again, and they are still expected. */
-    return sql_run(s->db,
-                   "UPDATE delivered_days SET missing = max(missing - 1, 0), changed = changed + 1,"
-                   " resent = 1, events = max(events - (missing = 0), 0)"
-                   " WHERE project = ?1 AND day ="
-                   " (SELECT day FROM " LOST_DAYS HAS_EVENT " ORDER BY missing DESC)",
-                   SQL_ARGS(SQL_INT(ev->project), SQL_INT(event_id)), e);
+    return sql_parts_run(
+        s->db, &delivered_parts, "{{count a resent event}}",
+        SQL_ARGS(NAMED_INT(":project", ev->project), NAMED_INT(":event_id", event_id)), e);
 }

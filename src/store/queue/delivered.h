@@ -3,6 +3,7 @@
 #ifndef STORE_DELIVERED_H
 #define STORE_DELIVERED_H
 
+#include "base/sql_file.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/queue.h"
 
@@ -91,26 +92,15 @@ enum loss_column {
     LOSS_LAST
 };
 
-/* For STORE_STATEMENTS. The kinds from 2 on are erased IDs. */
-// clang-format off
-#define DELIVERED_STATEMENTS(X)                                                                  \
-    X(DELIVERED_ADD,                                                                             \
-      "INSERT INTO delivered_days(project, day, events, revisions, first_id, last_id,"           \
-      " oldest_day, changed) VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7, 1) ON CONFLICT DO UPDATE SET"    \
-      " events = events + ?3, revisions = revisions + ?4, first_id = min(first_id, ?5),"         \
-      " last_id = max(last_id, ?6), oldest_day = min(oldest_day, ?7), changed = changed + 1")    \
-    X(EVER_LOST, "SELECT 1 FROM " LOST_DAYS)                                                     \
-    X(MAY_BE_LOST,                                                                               \
-      "SELECT 1 FROM " LOST_DAYS " AND ?2 BETWEEN first_id AND lost_through"                     \
-      " AND ?2 > removed_through"                                                                \
-      " AND NOT " DAY_HAS_EXPIRED " AND NOT EXISTS(SELECT 1 FROM events WHERE id = ?2)"          \
-      " AND NOT EXISTS(SELECT 1 FROM mutation_audit INDEXED BY mutation_heads"                   \
-      "  WHERE project = ?1 AND uuid = ?3 AND kind = 'deletion')"                                \
-      " AND NOT EXISTS(SELECT 1 FROM suppressions WHERE project_name = ?4 AND hash = ?5"         \
-      "  AND kind >= 2 AND iif(revision = 0, until_ms >= day * 86400000, ?2 < revision))")
-// clang-format on
-#define LOST_DAYS \
-    "delivered_days d INDEXED BY delivered_lost WHERE project = ?1 AND lost_through > 0"
+/* For STORE_STATEMENTS. These names are parts of delivered.sql, which delivered_parts expands. */
+#define DELIVERED_STATEMENTS(X)          \
+    X(DELIVERED_ADD, "{{add to a day}}") \
+    X(EVER_LOST, "{{ever lost}}")        \
+    X(MAY_BE_LOST, "{{may be lost}}")
+extern const struct sql_scope delivered_parts;
+
+#define LOST_DAYS(project) \
+    "delivered_days d INDEXED BY delivered_lost WHERE project = " project " AND lost_through > 0"
 
 /* An addition to one row. oldest_day is of the earliest `timestamp`. */
 struct delivered_day {
