@@ -1,5 +1,12 @@
-/* A condition must be a whole operand of AND in the WHERE right after the only `FROM sessions`, and
- * `started_at` must be the column. */
+/* Finds the conditions on `started_at` in a user's query, so that the view `sessions` need only be
+ * computed for that period. The query keeps its own WHERE. So leaving a condition only costs time,
+ * while taking a wrong one would drop rows from the result.
+ *
+ *   WHERE started_at > today() - 7 AND x = 1   takes (started_at > today() - 7)
+ *   WHERE started_at > today() - 7 OR x = 1    takes nothing: older sessions may match
+ *
+ * A condition must be a whole operand of AND in the WHERE right after the only `FROM sessions`, and
+ * `started_at` must be the column, not an alias. */
 #include "events/query/session_sql.h"
 
 #include "events/schema/sql.h"
