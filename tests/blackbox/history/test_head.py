@@ -511,7 +511,8 @@ def test_the_script_finds(journal, copy, what):
         result = script(copy, "--head", journal[0] / "head.json") if result.returncode == 0 else result
     assert result.returncode == 1 and name in result.stderr, (what, result.stdout, result.stderr)
     if what not in ("a generation is gone", "another name of a generation", "no tail"):
-        assert "Traceback" not in result.stderr and "byte" in result.stderr or name.endswith(".ndjson"), result.stderr
+        assert "Traceback" not in result.stderr, result.stderr
+        assert "byte" in result.stderr or name.endswith(".ndjson"), result.stderr
 
 
 def test_the_script_finds_any_flipped_byte(journal, copy):
