@@ -2,6 +2,7 @@
 #include "cli/help.h"
 
 #include <string.h>
+#include <strings.h>
 
 #include "cli/command.h"
 #include "cli/verbs.h"
@@ -198,6 +199,14 @@ static const char *const parents[][2] = {
     {"dead-letters", "List, retry and discard the items that a webhook set aside"},
 };
 
+/* Words that users try as commands, and the help that they are looking for. */
+static const char *const hints[][2] = {
+    {"file", "files"},
+    {"upload", "put"},
+    {"webhook", "pipeline"},
+    {"export", "pipeline, query or replay"},
+};
+
 static bool same_first_word(const char *a, const char *b)
 {
     size_t length = strcspn(a, " ");
@@ -239,22 +248,84 @@ static void print_summaries(const char *example, bool brief)
     }
 }
 
+static bool is_heading(const char *line)
+{
+    return line[strlen(line) - 1] == ':';
+}
+
+static void print_section(size_t heading, bool brief)
+{
+    output_printf("%s\n", lines[heading]);
+    for (size_t i = heading + 1; i < LINE_COUNT && !is_heading(lines[i]); i++) {
+        if (!same_first_word(lines[i], lines[i - 1])) {
+            print_summaries(lines[i], brief);
+        }
+    }
+    output_printf("\n");
+}
+
+#define COMMAND_HELP "`tallyman help COMMAND` prints a command's options and examples.\n"
+
 void help_print_overview(void)
 {
     output_printf("usage: tallyman COMMAND [OPTIONS]\n\n"
                   "A durable ingestion server for analytics events, history and large files.\n");
     print_summaries(NULL, false);
+    output_printf("\n");
     for (size_t i = 0; i < LINE_COUNT; i++) {
-        if (lines[i][strlen(lines[i]) - 1] == ':') {
-            output_printf("\n%s\n", lines[i]);
-        } else if (i == 0 || !same_first_word(lines[i], lines[i - 1])) {
-            print_summaries(lines[i], output_is_terminal(1));
+        if (is_heading(lines[i])) {
+            print_section(i, output_is_terminal(1));
         }
     }
-    output_printf("\n`tallyman help COMMAND` prints a command's options and examples.\n"
+    output_printf(COMMAND_HELP
+                  "`tallyman help SECTION` prints one section, such as files or history.\n"
                   "A project is the command's first argument, or --project ID.\n"
                   "Exit codes: 0 success, 1 failure, 2 invalid usage or configuration,\n"
                   "3 integrity violation, 4 incomplete backup or import.\n");
+}
+
+static bool heading_has_word(const char *heading, const char *word)
+{
+    while (*heading != '\0') {
+        size_t length = strcspn(heading, " :");
+
+        if (length == strlen(word) && strncasecmp(heading, word, length) == 0) {
+            return true;
+        }
+        heading += length + 1;
+    }
+    return false;
+}
+
+bool help_print_sections(const char *topic)
+{
+    bool found = false;
+
+    for (size_t i = 0; i < LINE_COUNT; i++) {
+        if (is_heading(lines[i]) && heading_has_word(lines[i], topic)) {
+            print_section(i, false);
+            found = true;
+        }
+    }
+    if (found) {
+        output_printf(COMMAND_HELP);
+    }
+    return found;
+}
+
+const char *help_find_hint(const char *word)
+{
+    size_t length = strlen(word);
+
+    if (length > 0 && word[length - 1] == 's') { /* a plural */
+        length--;
+    }
+    for (size_t i = 0; i < sizeof hints / sizeof *hints; i++) {
+        if (slice_eq(slice_of(word, length), slice_cstr(hints[i][0]))) {
+            return hints[i][1];
+        }
+    }
+    return NULL;
 }
 
 void help_print_subcommands(const char *command)

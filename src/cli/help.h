@@ -2,7 +2,13 @@
 #ifndef CLI_HELP_H
 #define CLI_HELP_H
 
+#include <stdbool.h>
+
 void help_print_overview(void);
+/* Prints the overview's sections whose heading has the word `topic`. False if there is none. */
+bool help_print_sections(const char *topic);
+/* What to pass to `tallyman help` instead of a usual word that is no command, or NULL. */
+const char *help_find_hint(const char *word);
 /* For a command whose subcommands share no options. */
 void help_print_subcommands(const char *command);
 /* `subcommand` is NULL for all examples of the command. */

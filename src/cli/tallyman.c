@@ -39,6 +39,7 @@ static int run_command(int (*run)(int, char **), int argc, char **argv)
 static int report_unknown(const char *name)
 {
     struct suggestion nearest = {.typed = slice_cstr(name)};
+    const char *hint = help_find_hint(name);
 
     for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
         suggest_consider(&nearest, slice_cstr(verbs[i].name));
@@ -50,7 +51,9 @@ static int report_unknown(const char *name)
             suggest_consider(&nearest, slice_of(command, strcspn(command, " ")));
         }
     }
-    if (nearest.name[0] != '\0') {
+    if (hint != NULL) {
+        output_error("", "unknown command \"%.60s\"; see tallyman help %s", name, hint);
+    } else if (nearest.name[0] != '\0') {
         output_error("", "unknown command \"%.60s\"; did you mean %s?", name, nearest.name);
     } else {
         output_error("", "unknown command \"%.60s\" (see tallyman --help)", name);
@@ -105,6 +108,9 @@ int main(int argc, char **argv)
     }
     if (command_exists(name, NULL)) {
         return run_command(command_main, argc - 1, argv + 1);
+    }
+    if (args_ask_for_help(argc - 1, argv + 1) && help_print_sections(name)) {
+        return output_close("", EXIT_DONE);
     }
     return report_unknown(name);
 }

@@ -71,6 +71,23 @@ def test_general_help_names_every_verb():
             assert f"  {verb} ".encode() in done.stdout
 
 
+@pytest.mark.parametrize("topic, headings", [
+    ("files", ["Files"]),
+    ("Server", ["Server"]),
+    ("integrity", ["Backup and integrity"]),
+    ("analytics", ["Analytics queries", "Analytics events"]),
+])
+def test_help_prints_a_section_of_the_overview(topic, headings):
+    sections = {text.split(":")[0]: text for text in run("--help").stdout.decode().split("\n\n")}
+    done = run("help", topic)
+    assert (done.returncode, done.stderr) == (0, b"")
+    assert done.stdout.decode().split("\n\n")[:-1] == [sections[heading] for heading in headings]
+
+
+def test_help_prefers_a_command_to_a_section():
+    assert run("help", "backup").stdout.startswith(b"usage: tallyman backup")
+
+
 @pytest.mark.parametrize("args, words", [
     ([], b"a command is missing"),
     (["frobnicate"], b'unknown command "frobnicate"'),
@@ -102,6 +119,13 @@ def test_general_help_names_every_verb():
     (["rejected", "claer", "demo"], b'unknown subcommand "claer"; did you mean clear?'),
     (["pipline", "list", "demo"], b'unknown command "pipline"; did you mean pipeline?'),
     (["retention", "show", "demo"], b"did you mean event-retention?"),
+    (["export", "demo"], b'unknown command "export"; see tallyman help pipeline, query or replay\n'),
+    (["upload", "a.txt"], b"; see tallyman help put\n"),
+    (["file"], b"; see tallyman help files\n"),
+    (["files", "list"], b"; see tallyman help files\n"),
+    (["help", "webhook"], b"; see tallyman help pipeline\n"),
+    (["history"], b'unknown command "history"'),
+    (["help", ""], b'unknown command ""'),
     (["help", "pipline"], b"did you mean pipeline?"),
     (["x" * 5000], b"(see tallyman --help)"),
     (["key", "create", "demo", "--scope", "query:read"], b"unknown option --scope; did you mean --scopes?"),
