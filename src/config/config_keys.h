@@ -75,7 +75,7 @@
     X(GRACE_MS, grace_ms, MS, "10s", 0, 3600000, "grace-ms", "TALLYMAN_GRACE_MS",                  \
       "time allowed for open requests at shutdown")                                                \
     X(WORKERS, workers, UINT, "2", 1, 64, "workers", "TALLYMAN_WORKERS",                           \
-      "threads for large bodies and replay")                                                       \
+      "threads for request bodies (small ones too, on a busy server) and history reads")           \
     X(QUEUE_EVENTS_MAX, queue_events_max, UINT, "10000000", 1, UINT64_C(1000000000),               \
       "queue-events-max", "TALLYMAN_QUEUE_EVENTS_MAX",                                             \
       "maximum events waiting for delivery; one project may use half")                             \
