@@ -59,6 +59,14 @@ for (const [how, compression] of [['plain', undefined], ['gzip both ways', { req
   })
 }
 
+test('insert options: asynchronous, with a deduplication token', async ({ client, table }) => {
+  const c = client()
+  await c.command({ query: `CREATE TABLE ${table} ${COLUMNS}` })
+  const settings = { async_insert: 1, wait_for_async_insert: 1, insert_deduplication_token: 'first' }
+  await c.insert({ table, values: [{ id: 1, s: 'größe' }], format: 'JSONEachRow', clickhouse_settings: settings })
+  assert.deepEqual(await json(c, `SELECT s, n FROM ${table}`), [{ s: 'größe', n: null }])
+})
+
 test('streams in, streams out', async ({ client, table }) => {
   const c = client({ compression: { request: true, response: true } })
   await c.command({ query: `CREATE TABLE ${table} (a UInt32, s String) ENGINE = MergeTree ORDER BY a` })

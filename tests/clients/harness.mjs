@@ -21,12 +21,7 @@ const tests = []
 
 // Registers a test: run(t) sends. t: project, token, proxy, url (of the proxy), server. heavy: few of its kind at once.
 export function intake(name, run, heavy = false) {
-  intakeOf({ name, run, heavy })
-}
-
-// The same with more of a test's own: checkStore, checkColumns, direct (no proxy of ours).
-export function intakeOf(entry) {
-  tests.push({ ...entry, wanted: [], refused: 0, later: [] })
+  tests.push({ name, run, heavy, wanted: [], refused: 0, later: [] })
 }
 
 class Test {
@@ -36,10 +31,8 @@ class Test {
 
   async open() {
     this.token = await this.server.project(this.project)
-    if (!this.direct) {
-      this.proxy = await Proxy.start(this.server.url)
-      this.url = this.proxy.url
-    }
+    this.proxy = await Proxy.start(this.server.url)
+    this.url = this.proxy.url
   }
 
   rules(...rules) {

@@ -32,11 +32,11 @@ import './tus_browser.mjs'
 import './tus_backend.mjs'
 import './uppy.mjs'
 import './upload_app.mjs'
-import { notes } from './shared_drivers.mjs'
+import './sdk_options.mjs'
 
 const dir = process.env.WORK
 const started = Date.now()
-const world = { dir, closing: [], notes }
+const world = { dir, closing: [], notes: [] }
 const trouble = [] // what belongs to no single test
 const FAILURE_MAX = 4000 // characters shown of one
 

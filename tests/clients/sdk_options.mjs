@@ -1,19 +1,16 @@
 // Less common SDK options and calls: feature flags, other transports, wrong paths and invalid events.
 import assert from 'node:assert/strict'
 import { Analytics } from '@segment/analytics-node'
-import { PostHog } from 'posthog-node-5'
 import { inBrowser } from './browser.mjs'
 import { intake } from './harness.mjs'
 import { init, QUIET, source } from './posthog_js.mjs'
+import { newPostHog } from './posthog_versions.mjs'
 import { HANG_MS, until } from './server.mjs'
 
 const distinctId = 'customer-7'
 
 function posthogClient(t, mode, options) {
-  process.env.POSTHOG_CAPTURE_MODE = mode
-  const client = new PostHog(t.token, { host: t.url, fetchRetryCount: 0, ...options })
-  delete process.env.POSTHOG_CAPTURE_MODE
-  return client
+  return newPostHog(mode, t.token, { host: t.url, fetchRetryCount: 0, ...options })
 }
 
 function assertNotAcknowledged(t, prefix) {
@@ -40,7 +37,7 @@ for (const mode of ['v0', 'v1']) {
     for (const event of ['', ...names]) client.capture({ distinctId, event, timestamp: new Date('2021-03-04') })
     await client.shutdown(HANG_MS)
     t.wants(names)
-    t.refuses(1, { kept: mode === 'v0' }) // v1 tells the client instead
+    t.refuses(1)
   })
 
   intake(`posthog-node ${mode} options: an unknown path prefix is not acknowledged`, async (t) => {
