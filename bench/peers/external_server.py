@@ -71,7 +71,12 @@ class ExternalCopy:
     def serve(self) -> Iterator[Server]:
         """Starts ClickHouse and the server."""
         with self.clickhouse, serve(self.build, self.data, *self.flags) as server:
-            yield server
+            yield ExternalServer(server, self.clickhouse)
+
+
+def copy_data(source: pathlib.Path, data: pathlib.Path) -> None:
+    """Copies a stopped server's data directory, with hard links to the engine's parts."""
+    shutil.copytree(source, data, symlinks=True, copy_function=link_parts, ignore=shutil.ignore_patterns("*.sock"))
 
 
 def link_parts(source: str, destination: str) -> None:

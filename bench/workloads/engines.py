@@ -18,14 +18,17 @@ from bench.peers.engine_server import Server, data_directory, serve
 from bench.peers.external_server import ExternalCopy
 from bench.workloads import queries, questions
 
+KEPT_AS = f"{queries.KEPT_AS}x1"
+LONG_LIMIT = "--query-time-ms", "2min"  # a report that reaches its limit is repeated on a sample
 Start = Callable[[], contextlib.AbstractContextManager[Server]]
 
 
-def prepare(build: pathlib.Path, data: pathlib.Path) -> None:
-    with serve(build, data, "--listen", "") as server:
+def prepare(build: pathlib.Path, data: pathlib.Path, program: str = "") -> None:
+    with serve(build, data, "--listen", "", program=program) as server:
         queries.load(build, server, 1)
         queries.age(server)
         queries.warm_up(server)
+        server.api("wait", {"timeout": 3600})
 
 
 def ask_twice(start: Start, sql: str) -> tuple[list[float], queries.Rows]:
@@ -54,18 +57,18 @@ def compare(name: str, external: Start, embedded: Start) -> list[float]:
 
 
 @contextlib.contextmanager
-def both(build: pathlib.Path) -> Iterator[tuple[Start, Start]]:
+def both(build: pathlib.Path, data: pathlib.Path, *flags: str) -> Iterator[tuple[Start, Start]]:
     """Yields what starts a server on an external ClickHouse, and what starts one on the embedded engine."""
-    kept_as = f"{queries.KEPT_AS}x1"
-    with data_directory(build, kept_as) as data, data_directory(build) as copy:
-        prepare(build, data)
-        limit = "--query-time-ms", "2min"  # a report that reaches its limit is repeated on a sample
-        yield (ExternalCopy(build, data, copy, *limit).serve,
-               functools.partial(serve, build, data, "--listen", "", *limit))
+    with data_directory(build) as copy:
+        yield (ExternalCopy(build, data, copy, *flags).serve,
+               functools.partial(serve, build, data, "--listen", "", *flags))
 
 
 def main(build: pathlib.Path) -> None:
-    with both(build) as (external, embedded):
+    with contextlib.ExitStack() as stack:
+        data = stack.enter_context(data_directory(build, KEPT_AS))
+        prepare(build, data)
+        external, embedded = stack.enter_context(both(build, data, *LONG_LIMIT))
         print(f"{queries.EVENTS} events{'first request after a restart':>40}{'second request':>30}")
         print(f"{'seconds':24}" + f"{'external':>10}{'embedded':>10}{'ratio':>10}" * 2)
         ratios = [compare(name, external, embedded) for name in questions.EVERYDAY]

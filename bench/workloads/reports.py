@@ -5,20 +5,26 @@
 It takes the settings and the data of `queries`, and bench/README.md describes the method.
 """
 
+import contextlib
 import dataclasses
 import datetime
 import json
 import os
 import pathlib
+import shutil
 import statistics
 import sys
 import time
 from collections.abc import Callable
 from typing import Any
 
-from bench.peers.engine_server import Server
-from bench.workloads import engines, queries, questions
+from bench.peers.engine_server import Server, data_directory, serve
+from bench.peers.external_server import copy_data
+from bench.workloads import engines, live_site, queries, questions
 
+BASELINE = os.environ.get("BASELINE", "")
+LAST_DAY = datetime.datetime.fromtimestamp(questions.END_SECONDS - 1, datetime.UTC).date()
+PAIRS = int(os.environ.get("PAIRS", 1 if queries.SMOKE else 5))
 BASELINE_MIN_S = 0.05
 REPEATS = 3
 ENGINES = ("embedded", "external")
@@ -30,9 +36,9 @@ ORIGINS = {"referrer": "$referring_domain", "source": "utm_source", "medium": "u
 Report = Callable[[Server], dict[str, Any]]
 
 
-def reports(last_day: datetime.date) -> dict[str, Report]:
+def reports(last_day: datetime.date, days: int = 30) -> dict[str, Report]:
     def ask(kind: str, **request: object) -> Report:
-        return lambda server: server.api(f"projects/bench/{kind}", {"to": str(last_day), "days": 30, **request})
+        return lambda server: server.api(f"projects/bench/{kind}", {"to": str(last_day), "days": days, **request})
 
     day = last_day - datetime.timedelta(1)
     bounces = (f"SELECT avg(is_bounce) AS rate FROM sessions WHERE started_at >= '{day}' "
@@ -43,6 +49,31 @@ def reports(last_day: datetime.date) -> dict[str, Report]:
             "funnel": ask("funnel", steps=STEPS),
             "weekly retention": ask("retention", interval="week"),
             "bounce rate of a day": lambda server: server.query(bounces)[0]}
+
+
+def everyday_questions() -> dict[str, Report]:
+    def ask(question: str) -> Report:
+        return lambda server: {"rows": server.query(questions.on_view(question))}
+
+    return {f"SQL: {name}": ask(question) for name, question in questions.EVERYDAY.items()}
+
+
+def comparable(result: object) -> str:
+    """The last digits of a sum of floats depend on the order of its terms."""
+    if isinstance(result, dict):
+        result = {name: value for name, value in result.items() if name not in ("delivery", "sql")}
+    return json.dumps(json.loads(json.dumps(result), parse_float=lambda text: f"{float(text):.10g}"))
+
+
+def check_equal(name: str, ours: dict[str, Any], theirs: dict[str, Any]) -> None:
+    """`theirs` may come from an earlier build, which has fewer fields."""
+    if comparable({field: ours[field] for field in theirs}) != comparable(theirs):
+        sys.exit(f"{name}: the results differ:\n{comparable(ours)}\n{comparable(theirs)}")
+
+
+def engine_ratio(external: float, embedded: float) -> str:
+    verdict = "within" if external <= 1.5 * embedded + 0.1 else "OVER"
+    return f"external / embedded {external / embedded:.2f}, {verdict} 1.5 times plus 0.1 s"
 
 
 def create_baseline(server: Server) -> None:
@@ -134,22 +165,92 @@ def compare(name: str, report: Report, starts: list[engines.Start], baseline: fl
         ratios.append(median / max(baseline, BASELINE_MIN_S))
         first, later = (" ".join(f"{took:.3f}" for took in times) for times in (timing.first, timing.later))
         print(f"  {engine}: median {median:.3f} s, ratio {ratios[-1]:.1f}; first {first}; later {later}", flush=True)
+    embedded, external = (statistics.median(timing.later) for timing in timings)
+    print(f"  {engine_ratio(external, embedded)}", flush=True)
     return ratios
 
 
-def main(build: pathlib.Path) -> None:
-    last_day = datetime.datetime.fromtimestamp(questions.END_SECONDS - 1, datetime.UTC).date()
-    with engines.both(build) as (external, embedded):
+def time_pairs(name: str, report: Report, ours: Server, theirs: Server) -> tuple[float, float]:
+    """Compares the results of two running servers, and returns their median seconds for alternating requests."""
+    check_equal(name, report(ours), report(theirs))
+    timings = {ours: Timings(), theirs: Timings()}
+    for number in range(PAIRS):
+        for server in (ours, theirs)[::-1 if number % 2 else 1]:
+            timings[server].later.append(timings[server].time_request(server, report))
+    return statistics.median(timings[ours].later), statistics.median(timings[theirs].later)
+
+
+def measure_engines(build: pathlib.Path, data: pathlib.Path) -> None:
+    with engines.both(build, data, *engines.LONG_LIMIT) as (external, embedded):
         with embedded() as server:
             create_baseline(server)
             server.wait_until_idle()
-            floor = {name: time_baseline(server, statements) for name, statements in baselines(last_day).items()}
+            floor = {name: time_baseline(server, statements) for name, statements in baselines(LAST_DAY).items()}
             print(server.sql(f"SELECT name, round(total_bytes / {queries.EVENTS}, 1), 'bytes per event' "
                              "FROM system.tables WHERE name IN ('sessions', 'sessions_v1') AND total_bytes > 0"))
         ratios = [compare(name, report, [embedded, external], floor[name])
-                  for name, report in reports(last_day).items()]
+                  for name, report in reports(LAST_DAY).items()]
     for engine, column in zip(ENGINES, zip(*ratios)):
         print(f"{engine}: geometric mean {statistics.geometric_mean(column):.2f}, worst {max(column):.2f}")
+
+
+def outcome(report: Report, server: Server) -> str:
+    try:
+        return f"status 200, sample_share {report(server).get('sample_share', 1)}"
+    except RuntimeError as error:
+        return f"status {str(error).partition(': ')[2]}"
+
+
+def measure_live_site(build: pathlib.Path, source: pathlib.Path) -> None:
+    """Runs with default settings, on a copy, because it adds events."""
+    with contextlib.ExitStack() as stack:
+        data = stack.enter_context(data_directory(build))
+        copy_data(source, data)
+        external, embedded = (stack.enter_context(start()) for start in stack.enter_context(engines.both(build, data)))
+        for server in embedded, external:
+            server.api("wait", {"timeout": 3600})
+        print("\nwith default settings")
+        for name, report in reports(LAST_DAY).items():
+            print(f"{name:32}embedded: {outcome(report, embedded)}; external: {outcome(report, external)}", flush=True)
+        live_site.add_unstored(build, [embedded, external], [embedded.sql, external.sql])
+        for name, report in reports(LAST_DAY, live_site.DAYS).items():
+            ours, theirs = time_pairs(name, report, external, embedded)
+            print(f"{name:32}{ours:8.3f} /{theirs:7.3f} s: {engine_ratio(ours, theirs)}", flush=True)
+
+
+def measure_builds(build: pathlib.Path, data: pathlib.Path, baseline_data: pathlib.Path) -> None:
+    flags = "--listen", "", "--slow-query-ms", "0", *engines.LONG_LIMIT  # no column appears on one side only
+    with serve(build, data, *flags) as own, serve(build, baseline_data, *flags, program=BASELINE) as other:
+        for server in own, other:
+            server.api("wait", {"timeout": 3600})
+            server.wait_until_idle()
+        print(f"\n{'embedded engine, seconds':32}{'this build':>12}{'BASELINE':>12}{'ratio':>8}")
+        for group, cases in ("reports", reports(LAST_DAY)), ("questions", everyday_questions()):
+            ratios = []
+            for name, report in cases.items():
+                ours, theirs = time_pairs(name, report, own, other)
+                ratios.append(ours / theirs)
+                print(f"{name:32}{ours:12.3f}{theirs:12.3f}{ratios[-1]:8.2f}", flush=True)
+            print(f"{group} against BASELINE: geometric mean {statistics.geometric_mean(ratios):.2f}, "
+                  f"worst {max(ratios):.2f}")
+
+
+def main(build: pathlib.Path) -> None:
+    with (data_directory(build, engines.KEPT_AS) as data,
+          data_directory(build, f"{engines.KEPT_AS}-baseline") as baseline_data):
+        if BASELINE:  # it loads the events, because only the later build can open the other's data
+            engines.prepare(build, baseline_data, BASELINE)
+        if BASELINE and not data.exists():
+            copy_data(baseline_data, data)
+            shutil.copy(baseline_data.with_name("loaded"), data.parent)
+        else:
+            engines.prepare(build, data)
+        if "measure" in queries.STEPS:
+            if BASELINE:
+                measure_builds(build, data, baseline_data)
+            measure_engines(build, data)
+            measure_live_site(build, data)
+            print("all results are equal")
     print(f"load average {os.getloadavg()[0]:.1f}")
 
 

@@ -7,9 +7,7 @@ scripts/bench lists the settings, and bench/README.md describes the method.
 
 import concurrent.futures
 import contextlib
-import datetime
 import functools
-import json
 import os
 import pathlib
 import shutil
@@ -22,7 +20,7 @@ from typing import Any
 
 from bench.peers.engine_server import Server, data_directory, launch
 from bench.peers.shard_servers import Shards
-from bench.workloads import queries, questions, reports
+from bench.workloads import live_site, queries, questions, reports
 from tests.blackbox.support.waiting import wait_for
 
 EVENTS = int(os.environ.get("EVENTS", 20_000 if queries.SMOKE else 500_000))
@@ -42,7 +40,8 @@ class Site:
 
     def __init__(self, stack: contextlib.ExitStack, build: pathlib.Path, cpus: list[int], program: str = "") -> None:
         self.build, self.name = build, "two shards" if cpus[1:] else "one shard"
-        data = stack.enter_context(data_directory(build, f"shards-{EVENTS}-on-{len(cpus)}"))
+        kept_as = "" if program else f"shards-{EVENTS}-on-{len(cpus)}"
+        self.data = data = stack.enter_context(data_directory(build, kept_as))
         self.marker = data.with_name("loaded")
         if data.exists() and not self.marker.exists():
             shutil.rmtree(data.parent)
@@ -51,7 +50,13 @@ class Site:
             (shard.path / "users.d").mkdir(exist_ok=True)
             (shard.path / "users.d/threads.xml").write_text(PROFILE.format(THREADS))
         stack.enter_context(self.shards)
-        program = program or os.environ.get("TALLYMAN", str(build / "tallyman"))
+        self.running = stack.enter_context(contextlib.ExitStack())
+        self.start(program)
+
+    def start(self, program: str = "") -> None:
+        """Starts the server, in place of the running one, and installs its readers."""
+        self.running.close()
+        data, program = self.data, program or os.environ.get("TALLYMAN", str(self.build / "tallyman"))
         start = functools.partial(launch, program, data, *FLAGS, *self.shards.serve_flags)
         with start() as server:
             wait_for(lambda: server.process.poll() is not None or (data / "tallyman.sock").exists(), "the server")
@@ -61,7 +66,7 @@ class Site:
                 server.api("projects", {"id": "bench"})
             readers = subprocess.check_output([program, "clickhouse", "readers", "--data", data], text=True)
         self.shards.install(readers)
-        self.server = stack.enter_context(start())
+        self.server = self.running.enter_context(start())
         self.server.wait_for_query_table()
 
     def shard_cpu_seconds(self) -> list[float]:
@@ -78,9 +83,7 @@ class Site:
 
     def settle(self) -> None:
         def has_sessions(shard: Any) -> bool:
-            stored = shard.sql("EXISTS tallyman.sessions_v1") == "1" and shard.sql(
-                "SELECT sum(part_size) FROM tallyman.sessions_v1")
-            return int(shard.sql("SELECT count() FROM tallyman.events_v2 FINAL")) - int(stored) < SESSION_ROWS_MIN
+            return live_site.count_unstored(shard.sql) < SESSION_ROWS_MIN
 
         self.server.api("wait", {"timeout": 3600})
         wait_for(lambda: all(map(has_sessions, self.shards)), "the session tables", seconds=120 + EVENTS / 5000)
@@ -135,18 +138,10 @@ def all_questions() -> dict[str, Question]:
     def sql(*question: str) -> Question:
         return lambda server: server.query(questions.on_view(*question))
 
-    last_day = datetime.datetime.fromtimestamp(questions.END_SECONDS - 1, datetime.UTC).date()
-    return {**reports.reports(last_day),
+    return {**reports.reports(reports.LAST_DAY),
             **{f"SQL: {name}": sql(question) for name, question in questions.EVERYDAY.items()},
             **{f"SQL: {name} by person": sql(question, "person_events", "person_id")
                for name, question in questions.BY_PERSON.items()}}
-
-
-def comparable(result: object) -> str:
-    """The last digits of a sum of floats depend on the order of its terms."""
-    if isinstance(result, dict):
-        result = {name: value for name, value in result.items() if name not in ("delivery", "sql")}
-    return json.dumps(json.loads(json.dumps(result), parse_float=lambda text: f"{float(text):.10g}"))
 
 
 def compare(name: str, question: Question, sites: list[Site]) -> tuple[float, float]:
@@ -159,7 +154,7 @@ def compare(name: str, question: Question, sites: list[Site]) -> tuple[float, fl
             result = question(site.server)
             times[site] = time.monotonic() - began
             cpu[site] = [now - then for now, then in zip(site.shard_cpu_seconds(), before)]
-            results.add(comparable(result))
+            results.add(reports.comparable(result))
         one, two = (times[site] for site in sites)
         rounds.append((one, two, one / two, *cpu[sites[0]], *cpu[sites[1]]))
     if len(results) != 1 or not result:
@@ -171,8 +166,6 @@ def compare(name: str, question: Question, sites: list[Site]) -> tuple[float, fl
 
 
 def measure(sites: list[Site]) -> None:
-    for site in sites:
-        site.server.check_count(EVENTS)
     print(f"\n{'seconds':32}{sites[0].name:>12}{sites[1].name:>12}{'speed-up':>10}"
           f"{'CPU of one':>14}{'CPU of two':>18}")
     measured = [compare(name, question, sites) for name, question in all_questions().items()]
@@ -184,12 +177,54 @@ def measure(sites: list[Site]) -> None:
         print(f"none takes over {SLOW_S} s on one shard; raise EVENTS")
 
 
+def make_live(sites: list[Site]) -> dict[str, reports.Report]:
+    live_site.add_unstored(sites[0].build, [site.server for site in sites],
+                           [shard.sql for site in sites for shard in site.shards])
+    return reports.reports(reports.LAST_DAY, live_site.DAYS)
+
+
+def second_shard_cpu(site: Site, report: reports.Report) -> tuple[float, dict[str, Any]]:
+    """Returns the median CPU seconds, and the result of an unmeasured first request."""
+    result, rounds = report(site.server), []
+    for _ in range(queries.ROUNDS):
+        before = site.shard_cpu_seconds()[1]
+        report(site.server)
+        rounds.append(site.shard_cpu_seconds()[1] - before)
+    return statistics.median(rounds), result
+
+
+def measure_upgrade(site: Site) -> None:
+    """The site runs BASELINE, and is then upgraded, so that both builds read the same parts."""
+    site.load()
+    site.settle()
+    live = make_live([site])
+    site.settle()
+    unstored = live_site.count_unstored(site.shards[1].sql)
+    before = {name: second_shard_cpu(site, report) for name, report in live.items()}
+    site.start()
+    site.settle()
+    print(f"{'CPU seconds of the second shard':32}{'this build':>12}{'BASELINE':>12}{'ratio':>8}")
+    rows = {}
+    for name, (theirs, expected) in before.items():
+        ours, result = second_shard_cpu(site, live[name])
+        reports.check_equal(name, result, expected)
+        rows[name] = ours, theirs
+    if live_site.count_unstored(site.shards[1].sql) != unstored:
+        sys.exit("the session table was extended during the measurement")
+    rows["all six, with equal results"] = sum(row[0] for row in rows.values()), sum(row[1] for row in rows.values())
+    for name, (ours, theirs) in rows.items():
+        print(f"{name:32}{ours:12.3f}{theirs:12.3f}{ours / theirs:8.2f}")
+
+
 def main(build: pathlib.Path) -> None:
     cpus = sorted(os.sched_getaffinity(0))
     if len(cpus) < 2:
         sys.exit("this workload needs two cores")
     print(f"{EVENTS} events, max_threads {THREADS}", flush=True)
     with contextlib.ExitStack() as stack:
+        if reports.BASELINE:
+            measure_upgrade(Site(stack, build, cpus[:2], reports.BASELINE))
+            return
         sites, costs = [], []
         for count in 1, 2:
             site = Site(stack, build, cpus[:count])
@@ -205,6 +240,8 @@ def main(build: pathlib.Path) -> None:
         if "measure" in queries.STEPS:
             print_control(sites[1].shards)
             measure(sites)
+            for name, report in make_live(sites).items():
+                compare(name, report, sites)
     print(f"load average {os.getloadavg()[0]:.1f}")
 
 
