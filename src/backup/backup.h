@@ -186,6 +186,8 @@ void backup_add_violation(struct file_violations *found, const char *text);
 /* Fills the position of the new copy. False if its history cannot be shown to continue the previous
  * one; backup_prove then finds the reason. */
 bool backup_extend_position(struct backup *b);
+/* Compares only sizes, so the padding of a running server's tail can hide a small loss. */
+bool backup_history_is_shorter(const char *data, const char *tree);
 
 /* ---- backup_lineage.c ---- */
 /* ERR_REFUSED if the new tree has lost something that the previous backup holds. */
@@ -195,8 +197,9 @@ int backup_check_lineage(struct backup *b, bool history_continues, struct err *e
 bool backup_source_continues(struct backup *b, bool history_continues);
 /* Writes the record of a new staging copy. A database that has no schema yet gets none. */
 int backup_save_lineage(const struct backup *b, struct err *e) MUST_CHECK;
-/* Whether a run was refused since this staging copy was made. */
-bool backup_lineage_refused(const char *tree);
+/* Whether a run was refused since the staging copy in `dir` was made, or `data` fails the check
+ * now. That check omits receipts, and compares only the length of the history. */
+bool backup_lineage_refused(const char *dir, const char *tree, const char *data);
 /* Whether a file at the top of a staging copy must stay: the check reads it, or it is a database
  * that the one in `data` does not continue. */
 bool backup_lineage_needs(const char *tree, const char *data, const char *name);

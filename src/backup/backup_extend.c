@@ -137,3 +137,15 @@ bool backup_extend_position(struct backup *b)
     return b->last.number != 0 && visit_history(b->old_tree, measure, &x, &ignored) == 0 &&
            visit_history(b->tree, extend, &x, &ignored) == 0 && x.bytes >= x.known_bytes;
 }
+
+bool backup_history_is_shorter(const char *data, const char *tree)
+{
+    struct extension copy = {0}, live = {0};
+    struct err ignored;
+
+    if (visit_history(tree, measure, &copy, &ignored) != 0) {
+        return false;
+    }
+    (void)visit_history(data, measure, &live, &ignored); /* what is unreadable counts as lost */
+    return live.known_bytes < copy.known_bytes;
+}

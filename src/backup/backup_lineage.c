@@ -25,10 +25,11 @@
 #define REFUSED_FILE "lineage-refused" /* in the tree that a later run did not continue */
 
 struct comparison {
-    struct backup *b;
+    const char *dir, *old_tree;
+    struct slice named;   /* the damage to files that this run has reported */
     const char *newer;    /* the new copy, or the data directory */
     struct ledger ledger; /* of that */
-    bool needs_record;
+    bool needs_record, skips_receipts;
     bool had_projects;
     bool other_key;
     bool repaired; /* all lost events were recovered, perhaps into a new table */
@@ -62,13 +63,13 @@ static int compare_with_copy(struct comparison *c, const struct backup_entry *en
     char older[BACKUP_FULL_MAX];
     char newer[BACKUP_FULL_MAX];
     struct buf record = {0};
-    int r = backup_join(older, c->b->old_tree, STORE_FILE, e);
+    int r = backup_join(older, c->old_tree, STORE_FILE, e);
     r = r != 0 ? r : backup_join(newer, c->newer, STORE_FILE, e);
     r = r != 0 ? r : store_read_lineage(older, &record, e);
     r = r != 0 ? r : store_check_lineage(buf_slice(&record), newer, &c->had_projects, e);
     buf_free(&record);
     /* A damaged copy proves nothing, and must not prevent the backup that replaces it. */
-    if (r != 0 && backup_verify_file(c->b->old_tree, entry, NULL) == ERR_CORRUPT) {
+    if (r != 0 && backup_verify_file(c->old_tree, entry, NULL) == ERR_CORRUPT) {
         output_error("backup", "%s is damaged and was not compared with the new copy", older);
         c->had_projects = true;
         return 0;
@@ -78,7 +79,7 @@ static int compare_with_copy(struct comparison *c, const struct backup_entry *en
 
 static int compare_database(struct comparison *c, const struct backup_entry *entry, struct err *e)
 {
-    int r = compare_with_record(c->b->old_tree, c->newer, &c->had_projects, e);
+    int r = compare_with_record(c->old_tree, c->newer, &c->had_projects, e);
     return r == ERR_NOT_FOUND && !c->needs_record ? compare_with_copy(c, entry, e) : r;
 }
 
@@ -97,8 +98,8 @@ static int is_kept(struct comparison *c, const struct backup_entry *entry, struc
     const char *name = entry->path + strlen("receipts/");
     memcpy(id, name, strnlen(name, UPLOAD_ID_LEN));
     /* A loss that this run has named does not displace the last intact backup. */
-    struct slice named = buf_slice(&c->b->violations.text);
-    if (given_up_has(c->newer, id) ||
+    struct slice named = c->named;
+    if (c->skips_receipts || given_up_has(c->newer, id) ||
         (named.len > 0 && memmem(named.ptr, named.len, id, strlen(id)) != NULL)) {
         return 1;
     }
@@ -133,16 +134,36 @@ static int compare_entry(void *ctx, const struct backup_entry *entry, struct err
 /* The number of such repairs since the previous backup, or an error. */
 static int count_new_repairs(const struct comparison *c, const char *word, struct err *e)
 {
-    int before = inventory_count_repairs(c->b->old_tree, word, e);
+    int before = inventory_count_repairs(c->old_tree, word, e);
     int now = before < 0 ? before : inventory_count_repairs(c->newer, word, e);
     return now < 0 ? now : now > before ? now - before : 0;
 }
 
+static int compare_files(struct comparison *c, struct err *e)
+{
+    struct backup_about last;
+    int r = count_new_repairs(c, REPAIR_ACCEPTED, e);
+    if (r > 0) {
+        return err_set(e, ERR_REFUSED, "it has lost delivered events that the backup may hold");
+    }
+    r = r < 0 ? r : count_new_repairs(c, REPAIR_RECOVERED, e);
+    c->repaired = r > 0;
+    r = r < 0 ? r : backup_each_entry(c->dir, 0, &last, compare_entry, c, e);
+    ledger_close(&c->ledger);
+    if (r == 0 && c->other_key && (c->had_projects || last.events > 0)) {
+        return err_set(e, ERR_REFUSED, BACKUP_HEAD_KEY " is missing or different");
+    }
+    return r;
+}
+
 static int compare(struct backup *b, const char *newer, bool history_continues, struct err *e)
 {
-    struct comparison c = {
-        .b = b, .newer = newer, .ledger = {.data = newer}, .needs_record = newer == b->data};
-    struct backup_about last;
+    struct comparison c = {.dir = b->dir,
+                           .old_tree = b->old_tree,
+                           .named = buf_slice(&b->violations.text),
+                           .newer = newer,
+                           .ledger = {.data = newer},
+                           .needs_record = newer == b->data};
     if (!history_continues) {
         return b->about.events < b->last.events
                    ? err_set(e, ERR_REFUSED, "its history has %llu events and the backup has %llu",
@@ -150,18 +171,7 @@ static int compare(struct backup *b, const char *newer, bool history_continues, 
                              (unsigned long long)b->last.events)
                    : err_set(e, ERR_REFUSED, "it has a different history");
     }
-    int r = count_new_repairs(&c, REPAIR_ACCEPTED, e);
-    if (r > 0) {
-        return err_set(e, ERR_REFUSED, "it has lost delivered events that the backup may hold");
-    }
-    r = r < 0 ? r : count_new_repairs(&c, REPAIR_RECOVERED, e);
-    c.repaired = r > 0;
-    r = r < 0 ? r : backup_each_entry(b->dir, 0, &last, compare_entry, &c, e);
-    ledger_close(&c.ledger);
-    if (r == 0 && c.other_key && (c.had_projects || last.events > 0)) {
-        return err_set(e, ERR_REFUSED, BACKUP_HEAD_KEY " is missing or different");
-    }
-    return r;
+    return compare_files(&c, e);
 }
 
 bool backup_source_continues(struct backup *b, bool history_continues)
@@ -215,9 +225,15 @@ int backup_save_lineage(const struct backup *b, struct err *e)
     return r;
 }
 
-bool backup_lineage_refused(const char *tree)
+bool backup_lineage_refused(const char *dir, const char *tree, const char *data)
 {
-    return !os_is_missing(tree, REFUSED_FILE);
+    struct comparison c = {.dir = dir,
+                           .old_tree = tree,
+                           .newer = data,
+                           .ledger = {.data = data},
+                           .skips_receipts = true};
+    return !os_is_missing(tree, REFUSED_FILE) || backup_history_is_shorter(data, tree) ||
+           compare_files(&c, &(struct err){0}) == ERR_REFUSED;
 }
 
 bool backup_lineage_needs(const char *tree, const char *data, const char *name)

@@ -1683,7 +1683,7 @@ MUTANTS = [
     ("offsite-overwrites-a-linked-copy", "a run changes a file that has another name",
      [(BACKUP + "database.c", " && st.links == 1", "")], ["backup old copy"]),
     ("offsite-frees-after-a-refusal", "a full disk removes the copy that a refusal protected",
-     [(BACKUP + "lineage.c", "return !os_is_missing(tree, REFUSED_FILE);", "return false;")], ["backup freed"]),
+     [(BACKUP + "lineage.c", "return !os_is_missing(tree, REFUSED_FILE)", "return false")], ["backup freed"]),
     ("offsite-frees-a-lost-file", "a full disk removes the last link to a lost file",
      [("src/backup/offsite/release.c", "return accepted && ", "return false && ")], ["backup freed"]),
     ("offsite-copy-keeps-its-old-end", "bytes that have left the database stay in its copy",

@@ -167,7 +167,7 @@ static bool release_locked(const char *data, const char *copy_dir)
 
     r = r != 0 ? r : backup_prune(copy_dir, &last, e);
     r = r != 0 ? r : backup_join(release.tree, copy_dir, last.tree, e);
-    if (r == 0 && backup_lineage_refused(release.tree)) {
+    if (r == 0 && backup_lineage_refused(copy_dir, release.tree, data)) {
         r = err_set(e, ERR_REFUSED,
                     "it may hold data that the data directory has lost; "
                     "restore a backup, or pass --replace");

@@ -2,6 +2,7 @@
 import contextlib
 import fcntl
 import os
+import shutil
 import sqlite3
 
 import pytest
@@ -136,6 +137,7 @@ def test_nothing_is_freed_after_a_refusal(start, remote):  # noqa: F811
     remote.backup(data)
     (data / "engine-repairs").write_text("2026-03-01T00:00:00.000Z accepted\n")
     assert "does not continue" in remote.fails(data)
+    (data / "engine-repairs").unlink()  # only the refusal protects the copy now
     before = set(data.glob("offsite/copy/**/*"))
     note = data / "reserve/files"
     wait_for(lambda: note.exists() and note.read_text().split()[:1] == [str(len(CONTENT))])
@@ -146,11 +148,30 @@ def test_nothing_is_freed_after_a_refusal(start, remote):  # noqa: F811
     assert set(data.glob("offsite/copy/**/*")) == before
 
     (site.disk / "filler").unlink()
-    (data / "engine-repairs").unlink()
     remote.backup(data)
-    edit_database(site.server, "UPDATE projects SET created_ms = created_ms + 1")  # no run has refused this yet
     fail_for_space(site, remote)
-    assert any(data.glob("offsite/copy/*/tallyman.sqlite"))
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("lost", ["engine", "journal", "projects"])
+def test_nothing_is_freed_for_a_loss_that_no_run_has_refused_yet(start, remote, lost):  # noqa: F811
+    site = start(env={"TALLYMAN_ENGINE": "on" if lost == "engine" else "off"})
+    data = site.server.data
+    append(site.server, "first")
+    remote.backup(data)
+    before = set(data.glob("offsite/copy/**/*"))
+    site.server.stop()
+    if lost == "engine":
+        shutil.rmtree(data / "engine")
+    elif lost == "journal":
+        (data / "journal/tail.ndjson").write_text("")
+    else:
+        edit_database(site.server, "UPDATE projects SET created_ms = created_ms + 1")
+    with open(site.disk / "filler", "wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(data).free - MIB)
+    messages = fail_for_keys(site, remote), remote.fails(data)
+    assert set(data.glob("offsite/copy/**/*")) == before
+    assert all("cannot free" in message for message in messages)
 
 
 def test_a_backup_to_a_directory_removes_nothing_to_make_room(start):  # noqa: F811
