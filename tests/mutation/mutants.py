@@ -952,7 +952,7 @@ MUTANTS = [
     ("viewer-lists-persons", "a shared link lists names and email addresses",
      [("src/api/reports/analysis.c", '"list_persons",', "")], ["person lists"]),
     ("viewer-sees-paths-of-clicks", "a shared link shows a path that the site masks in its views",
-     [("src/api/reports/analyses.c", "= !of_view &&", "= of_view &&")], ["viewed pages"]),
+     [("src/api/reports/analyses_writer.c", "= !of_view &&", "= of_view &&")], ["viewed pages"]),
     ("viewers-share-the-queue", "viewers of a shared link use up the owner's queries",
      [("src/api/operations/query.c", "q->viewer == viewer &&", "(q->viewer || !viewer) &&")], ["query queue"]),
     ("listener-serves-every-route", "the history and the metrics are reachable on clickhouse_listen",
