@@ -70,7 +70,13 @@ static int import_files(struct run *run, const struct args *args)
         return EXIT_USAGE;
     }
     import_messages_end(&run->totals.messages);
-    if (!print_totals(run, complete) || !complete) {
+    bool printed = print_totals(run, complete);
+    if (files->declined) {
+        output_error(VERB, "stopped before the first overlapping event; to import only the older "
+                           "events, run it again with the --before from the warning");
+        return EXIT_FAILED;
+    }
+    if (!printed || !complete) {
         output_error(VERB, "the import %s incomplete%s", run->dry_run ? "would be" : "is",
                      finished || run->dry_run ? "" : "; running it again creates no duplicates");
         return EXIT_FAILED;

@@ -104,8 +104,34 @@ def test_a_terminal_is_asked_before_the_first_overlapping_row(client, workdir, f
         totals = json.loads(process.communicate(timeout=HANG_SECONDS)[0])
     assert b"rows:1002: the import overlaps" in screen and screen.count(b"yes or no") == len(answers)
     assert (totals.get("imported", 0), process.returncode) == (imported, int(b"No\n" in answers))
+    assert (b"again with the --before" in screen) == (b"No\n" in answers) and b"no duplicates" not in screen
     client.settle()
     assert len(client.view("events")) == imported + 1
+
+
+@pytest.mark.parametrize("script, asks", [
+    ('"$@" rows', True), ('"$@" rows & wait $!', False), ('"$@" rows 2>&1 | cat', False),
+    ('cat rows | "$@" -', False), ('"$@" -', False)], ids=["foreground", "background", "logged", "piped", "pasted"])
+def test_a_shell_job_asks_only_if_it_can_read_an_answer(client, workdir, script, asks):
+    client.send(event("live", at=time.time() - 60))
+    client.settle()
+    rows = "".join(line(name, timestamp=rfc3339(time.time())) for name in "ab")
+    (workdir / "rows").write_text(rows)
+    keyboard, terminal = pty.openpty()
+    end_of_file = "\x04"
+    os.write(keyboard, ("yes\n" if "rows" in script else rows + 4 * end_of_file).encode())
+    # Job control needs a controlling terminal.
+    shell = ["setsid", "--ctty", "--wait", "bash", "-mc", f"{script}; exit $?", "bash"]
+    with open(keyboard, "rb", buffering=0) as output:
+        with open(terminal, "rb"):
+            subprocess.run([*shell, BINARY, "import", client.name, "--data", client.server.data], cwd=workdir,
+                           stdin=terminal, stdout=terminal, stderr=terminal, timeout=HANG_SECONDS, check=True)
+        screen = b""
+        with contextlib.suppress(OSError):  # reading fails at the end of the output
+            while text := output.read(4096):
+                screen += text
+    assert b"the import overlaps" in screen and b"2 imported, 0 duplicates, 0 invalid" in screen
+    assert (b"yes or no" in screen) == asks
 
 
 @pytest.mark.parametrize("engine", [*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
