@@ -186,17 +186,21 @@ static void put_hint(struct call *call, int64_t value_count, uint64_t not_number
             buf_put_cstr(&hint, reached != 0 ? IDENTIFY_ADVICE : "");
         }
     } else if (analysis_has_event_breakdown(call) && value_count < listed) {
-        buf_printf(&hint, "no matching events for %d of the %d names in this period%s",
+        buf_printf(&hint, "no matching events for %d of the %d names in this period%s%s",
                    (int)(listed - value_count), (int)listed,
+                   call_input(call, "filters")->given ? "; the filters apply to every event" : "",
                    caller_is_viewer(call->caller) ? "" : NAME_ADVICE);
     } else if (!valued && ((const struct analysis *)call->state)->report.joins_parts) {
         buf_put_cstr(&hint,
                      "no matching event belongs to a visit that has such a value; it needs the "
                      "visit's session ID, or a visit of the same person in the 30 days before it");
     } else if (!valued && breakdown == call_input(call, "breakdown")) {
-        buf_printf(&hint,
-                   "no matching event has the property %s; person_breakdown reads profile values",
-                   breakdown->text.ptr);
+        bool means_name =
+            is_operation(call, "get-trend") && slice_eq(breakdown->text, SLICE("event"));
+
+        buf_printf(&hint, "no matching event has the property %s; %s", breakdown->text.ptr,
+                   means_name ? "event_breakdown splits by event name"
+                              : "person_breakdown reads profile values");
     } else if (!valued) {
         buf_printf(&hint, "no matching person has the profile value %s", breakdown->text.ptr);
     } else if (is_operation(call, "get-trend") && call_input(call, "sum")->given &&

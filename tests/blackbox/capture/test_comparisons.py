@@ -118,6 +118,12 @@ def test_the_command_a_saved_report_and_a_list_of_persons(client):
     assert listed["persons_total"] == signups["totals"][0]["persons"]
 
 
+def test_hints_explain_a_missing_series(client):
+    filtered = {"events": ["purchase", "signup"], "event_breakdown": True, "filters": {"revenue": {"gt": 0}}}
+    assert "the filters apply to every event" in analyze(client, "trend", MONTHS | filtered)["hint"]
+    assert "event_breakdown splits" in analyze(client, "trend", MONTHS | {"breakdown": "event"})["hint"]
+
+
 def test_wrong_requests_name_their_cause(client):
     for request, cause in [
             *(({"filters": {"n": {"gt": bound}}}, "gt must be one number")
