@@ -29,14 +29,15 @@ const EXAMPLES = {
 ${RECENT}\nGROUP BY day\nORDER BY day WITH FILL`,
   'Top pages': `SELECT JSONExtractString(properties, '$pathname') AS page, count() AS views
 ${RECENT} AND event = '$pageview'\nGROUP BY page\nORDER BY views DESC\nLIMIT 10`,
-  'Next pages': `SELECT next_page, count() AS views
+  'Next pages': `WITH '/' AS start_page
+SELECT next_page, count() AS views
 FROM (
   SELECT JSONExtractString(properties, '$pathname') AS page,
     leadInFrame(page, 1, '(exit)') OVER (
       PARTITION BY if(session_id = '', distinct_id, session_id) ORDER BY timestamp
       ROWS BETWEEN CURRENT ROW AND 1 FOLLOWING) AS next_page
   ${RECENT.replace('\n', '\n  ')} AND event = '$pageview')
-WHERE page = '/' -- the page to start from
+WHERE page = start_page
 GROUP BY next_page\nORDER BY views DESC, next_page\nLIMIT 10`,
   'Latest events': `SELECT timestamp, event, distinct_id, properties\n${RECENT}\nORDER BY timestamp DESC\nLIMIT 100`,
 };
