@@ -12,7 +12,7 @@
     X(query) \
     X(discovery) \
     X(traffic) \
-    X(analyses) \
+    X(analyses_api) \
     X(saved_queries) \
     X(rejected) \
     X(quarantine) \

@@ -1,166 +1,513 @@
-/* The requests and responses of trends, funnels and retention tables. */
-#include "api/reports/analyses_writer.h"
+/* Trends, funnels and retention, by person. analyses.sql has their statements.
+ *
+ * Each is written for the events and, if the session table has all the properties that it names,
+ * again for that table. */
+#include "api/reports/analyses.h"
 
-static const char *const cohorts[] = {"first_in_period", "first_ever", NULL};
-static const char *const measures[] = {"persons", "events", "sum", "mean", NULL};
+#include <stdio.h>
 
-static int query_trend(struct call *call, struct err *e)
+#include "base/ensure.h"
+#include "events/clickhouse/statement.h"
+#include "events/schema/derived.h"
+#include "events/table/sessions/session_table.h"
+
+SQL_FILE(analyses_sql, "src/api/reports/analyses.sql");
+
+#define VALUES_MAX        40           /* of a statement */
+#define VIEWS_LOOK_BACK_S 86400        /* as in {{viewed pages}} */
+#define LOOK_BACK_S       (31 * 86400) /* as in {{attributed}} */
+
+/* In the order of enum measure. */
+static const char *const rankings[] = {"{{by persons}}", "{{by events}}", "{{by sum}}",
+                                       "{{by mean}}"};
+
+enum source { SOURCE_EVENTS, SOURCE_EVENTS_OF_PARTS, SOURCE_PARTS };
+
+struct writer {
+    struct call *call;
+    enum source source;
+    bool needs_events, needs_each_event, needs_paths, needs_pages; /* for the properties so far */
+    bool needs_viewed_pages, needs_ids;
+    bool may_match_errors; /* only they can have a random ID, whose sign has no property column */
+    bool first_is_view, last_is_view; /* of the event names so far */
+    const char *session_value;        /* the SQL of a breakdown by the session's origin, or NULL */
+    struct buf value, profile_value, summed, conditions;
+    struct buf choice;              /* the condition of a list of persons; empty for a report */
+    struct buf matches;             /* the events of a part that have one of the names */
+    struct slice names[EVENTS_MAX]; /* a trend's event or events */
+    size_t name_count;
+};
+
+/* Their names in {{event aliases}}, which are also those of the session table's columns. */
+static const struct {
+    const char *key, *alias;
+    bool has_column;
+} usual_properties[] = {{"$current_url", "url", false},
+                        {"$referrer", "sent_referrer", false},
+                        {"$pathname", "pathname", true},
+                        {"$page", "page", true},
+                        {"$host", "host", true},
+                        {"$referring_domain", "referring_domain", true},
+                        {"$browser", "browser", true},
+                        {"$os", "os", true},
+                        {"$device_type", "device_type", true},
+                        {"$geoip_country_code", "country", true},
+                        {"utm_source", "utm_source", true},
+                        {"utm_medium", "utm_medium", true},
+                        {"utm_campaign", "utm_campaign", true}};
+
+static const struct sql_value session_values[] = {
+    {"$session_channel", .sql = "{{channel}}"},
+    {"$session_referrer", .sql = "{{origin's owner}}"},
+    {"$session_campaign", .sql = "utm_campaign"},
+    {"$session_source", .sql = "utm_source"},
+    {"$session_medium", .sql = "utm_medium"},
+    {0}};
+
+static const char *session_value_of(struct slice key)
 {
-    const struct input *measure = call_input(call, "rank_by"), *events = call_input(call, "events");
+    const struct sql_value *v = session_values;
 
-    if (events->given && call_input(call, "event")->given) {
-        return err_set(e, ERR_INVALID_REQUEST, "give either event or events");
+    while (v->name != NULL && !slice_eq(key, slice_cstr(v->name))) {
+        v++;
     }
-    if (events->given && events->number == 0) {
-        return err_set(e, ERR_INVALID_REQUEST, "events must have 1 to %d names", EVENTS_MAX);
-    }
-    if (analysis_has_event_breakdown(call) &&
-        (call_input(call, "breakdown")->given || call_input(call, "person_breakdown")->given)) {
-        return err_set(e, ERR_INVALID_REQUEST,
-                       "event_breakdown cannot be combined with breakdown or person_breakdown");
-    }
-    if (measure->number >= MEASURE_SUM && !call_input(call, "sum")->given) {
-        return err_set(e, ERR_INVALID_REQUEST, "rank_by %s needs a property in sum",
-                       measure->text.ptr);
-    }
-    return analyses_run_trend(call, e);
+    return v->sql;
 }
 
-static int query_funnel(struct call *call, struct err *e)
+/* The column with the original of a property that page groups rename, or else NULL. */
+static const char *page_column_of(struct slice key)
 {
-    const struct input *steps = call_input(call, "steps"),
-                       *filters = call_input(call, "step_filters");
-
-    if (steps->number < 2) {
-        return err_set(e, ERR_INVALID_REQUEST, "steps must have 2 to %d event names", STEPS_MAX);
+    if (slice_eq(key, SLICE("$page"))) {
+        return "page";
     }
-    if (filters->given && filters->number != steps->number) {
-        return err_set(e, ERR_INVALID_REQUEST,
-                       "step_filters must have one object for each step; use {} for no filter");
-    }
-    return analyses_run_funnel(call, e);
+    return slice_eq(key, SLICE("$pathname")) ? "pathname" : NULL;
 }
 
-// clang-format off
-#define NAME_FIELD(name, help) FIELD(TEXT, name, help, .max = ANALYSIS_TEXT_BYTES, .optional = true)
-#define SELECTION_FIELDS(event)                                                                    \
-    FIELD(OBJECT, "filters", "Properties that " event " must have: {\"plan\":\"pro\"}. "           \
-          FILTER_FORMS ". $page is the page of the traffic report", .optional = true),             \
-    NAME_FIELD("breakdown", "A property of " event " by which to split the result. "               \
-               "$session_channel, $session_referrer, $session_campaign, $session_source and "      \
-               "$session_medium are those of its session"),                                        \
-    TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS, EXACT_FIELD,                   \
-    PERSON_FILTERS_FIELD, NAME_FIELD("person_breakdown", "Like breakdown, for a profile value")
-#define LIST_INPUT_FIELDS                                                                          \
-    FIELD(BOOL, "list_persons", "Instead of the report, list the persons behind one of its "       \
-          "numbers", .optional = true),                                                            \
-    FIELD(INT, "persons_limit", "Maximum number of persons listed", .min = 1, .max = 10000,        \
-          .fallback = "100"),                                                                      \
-    NAME_FIELD("value", "List only the persons with this breakdown value")
-#define VALUE_FIELD \
-    FIELD(TEXT, "value", "The breakdown property as text; empty if it is not set", .nullable = true)
-#define START_FIELD FIELD(TEXT, "start", "The interval's first day, or for an hour its local time")
-#define COUNT_FIELDS                                                                               \
-    FIELD(INT, "events", "The number of events"),                                                  \
-    FIELD(INT, "persons", "The persons who sent them"),                                            \
-    FIELD(NUMBER, "sum", "Of the property named in sum", .nullable = true),                        \
-    FIELD(NUMBER, "mean", "Over the events in which it is a number", .nullable = true)
-#define CLOSING_FIELDS                                                                             \
-    FIELD(INT, "breakdown_values", "How many values there are, including those beyond the limit"), \
-    FIELD(TEXT, "hint", "Set if an event counts nobody, as after a typo", .nullable = true),       \
-    STATEMENT_FIELDS,                                                                              \
-    FIELD(OBJECTS, "persons", "With list_persons, which leaves the other lists empty. Those with " \
-          "a profile come first", .members = person, .optional = true),                            \
-    FIELD(INT, "persons_total", "With list_persons, the number as in the report", .optional = true)
+static void put_page(struct writer *w, struct buf *sql, struct slice key, bool of_view)
+{
+    bool is_path = slice_eq(key, SLICE("$pathname"));
+    bool grouped = call_project(w->call)->page_groups != NULL;
+    bool only_if_viewed = !of_view && caller_is_viewer(w->call->caller);
+    const char *name = "page_group(page)";
 
-static const struct field person[] = {
-    FIELD(TEXT, "distinct_id", "That of the person's latest matching event, or their user ID if "
-          "that is a device's"),
-    FIELD(TEXT, "name", "From the profile, or empty"),
-    FIELD(TEXT, "email", "From the profile, or empty"),
-    FIELD(TEXT, "person_id", "The person's UUID, as in the view person_events"),
-    {0}};
-static const struct field rest[] = {
-    FIELD(INT, "values", "How many values are beyond the limit"),
-    FIELD(INT, "events", "Their events"),
-    FIELD(NUMBER, "sum", "As in totals", .nullable = true),
-    FIELD(NUMBER, "mean", "As in totals", .nullable = true),
-    {0}};
-static const struct field point[] = {VALUE_FIELD, START_FIELD, COUNT_FIELDS, {0}};
-static const struct field total[] = {VALUE_FIELD, COUNT_FIELDS, {0}};
-static const struct field step[] = {
-    VALUE_FIELD,
-    FIELD(INT, "step", "The step's number, from 1"),
-    FIELD(TEXT, "event", "Its event name"),
-    FIELD(INT, "persons", "The persons who reached it"),
-    FIELD(NUMBER, "percent", "Their share of the first step"),
-    FIELD(INT, "dropped", "The persons who reached the step before, but not this one"),
-    FIELD(NUMBER, "median_seconds", "The median time since the step before", .nullable = true),
-    FIELD(TEXTS, "dropped_ids", "With list_dropped, the distinct IDs of up to limit of those"),
-    {0}};
-static const struct field cohort[] = {
-    VALUE_FIELD, START_FIELD,
-    FIELD(INT, "persons", "The persons who first sent the event in this interval"),
-    FIELD(INTS, "returned", "How many of them sent return_event 0, 1, 2... intervals later"),
-    FIELD(INT, "ended", "How many of those intervals are over, and not cut off by the period"),
-    {0}};
+    if (is_path) {
+        name = grouped ? "{{grouped path}}" : "pathname";
+    }
+    w->needs_paths |= is_path;
+    w->needs_pages |= !is_path || grouped;
+    w->needs_viewed_pages |= only_if_viewed;
+    sql_expand(sql, only_if_viewed ? "{{page if viewed}}" : name,
+               &(struct sql_scope){analyses_sql, SQL_VALUES({"page or path", .sql = name}), NULL});
+}
 
-#define ANALYSIS(name, query)                                                                      \
-    .id = "get-" name, .method = HTTP_POST, .path = PROJECT_PATH "/" name, .status = 200,          \
-    .command = "analyze " name, .access = ACCESS_PROJECT,                                          \
-    .scopes = SCOPE_QUERY_READ | SCOPE_REPORTS_READ,                                               \
-    .effect = EFFECT_READ, .state_size = sizeof(struct analysis), .prepare = (query),              \
-    .reply = analysis_send_rows
+/* Those with a column are the ones that the traffic report shows to every viewer. */
+static int put_property(struct writer *w, struct buf *sql, struct slice key, bool of_view,
+                        struct err *e)
+{
+    size_t i = 0, count = sizeof usual_properties / sizeof *usual_properties;
 
-const struct operation analyses_operations[] = {
-    {ANALYSIS("trend", query_trend), .summary = "Count events and persons over time",
-     .input = FIELDS(NAME_FIELD("event", "An event name; the default is all events"),
-                     FIELD(TEXTS, "events", "Several event names, instead of event",
-                           .max = EVENTS_MAX, .optional = true),
-                     FIELD(BOOL, "event_breakdown", "Split the result by event name",
-                           .optional = true),
-                     INTERVAL_FIELD, SELECTION_FIELDS("the event"),
-                     NAME_FIELD("sum", "A property to add up and average, such as revenue"),
-                     FIELD(TEXT, "rank_by", "The measure that chooses and orders the breakdown "
-                           "values", .choices = measures, .fallback = "persons"),
-                     LIST_INPUT_FIELDS,
-                     NAME_FIELD("start", "List only the persons of the point with this start")),
-     .output = FIELDS(FIELD(OBJECTS, "points", "Every interval of each value", .members = point),
-                      FIELD(OBJECTS, "totals", "The whole period, in the order of rank_by",
-                            .members = total),
-                      FIELD(INT, "not_numbers", "How many values of the property in sum were "
-                            "left out because they are not numbers"),
-                      FIELD(OBJECT, "rest", "The totals of all values beyond the limit, if any",
-                            .members = rest, .nullable = true),
-                      CLOSING_FIELDS)},
-    {ANALYSIS("funnel", query_funnel), .summary = "Count the persons who take steps in order",
-     .input = FIELDS(FIELD(TEXTS, "steps", "Two or more event names, in order", .max = STEPS_MAX),
-                     FIELD(OBJECTS, "step_filters", "One object like filters for each step",
-                           .max = STEPS_MAX, .optional = true),
-                     FIELD(INT, "window_seconds", "The time allowed for all steps",
-                           .min = 1, .max = 366 * 86400, .fallback = "1209600"),
-                     SELECTION_FIELDS("the first step"),
-                     FIELD(BOOL, "list_dropped", "Name persons who dropped out", .optional = true),
-                     LIST_INPUT_FIELDS,
-                     FIELD(INT, "step", "List those who reached this step; the default is the last",
-                           .min = 1, .max = STEPS_MAX, .optional = true),
-                     FIELD(BOOL, "dropped", "List those who reached only the step before it",
-                           .optional = true)),
-     .output = FIELDS(FIELD(OBJECTS, "steps", "Every step of each value", .members = step),
-                      CLOSING_FIELDS)},
-    {ANALYSIS("retention", analyses_run_retention), .summary = "Count the persons who come back",
-     .input = FIELDS(NAME_FIELD("event", "The event that starts a cohort; the default is any"),
-                     NAME_FIELD("return_event", "The event of a return; the default is the same"),
-                     INTERVAL_FIELD, SELECTION_FIELDS("the starting event"),
-                     FIELD(TEXT, "cohort", "first_ever leaves out those who sent the event before "
-                           "the period, and filters their first one",
-                           .choices = cohorts, .fallback = "first_in_period"),
-                     LIST_INPUT_FIELDS,
-                     NAME_FIELD("start", "List only the persons of the cohort with this start"),
-                     FIELD(INT, "returned", "List only those who came back this many intervals "
-                           "later", .max = RETENTION_INTERVALS_MAX, .optional = true)),
-     .output = FIELDS(FIELD(OBJECTS, "cohorts", "Those with any persons, for each value",
-                            .members = cohort),
-                      CLOSING_FIELDS)},
-    {0}};
-// clang-format on
+    if (session_value_of(key) != NULL) {
+        return err_set(e, ERR_INVALID_REQUEST, "%.*s can be a breakdown, but not a filter",
+                       (int)key.len, key.ptr);
+    }
+    while (i < count && !slice_eq(key, slice_cstr(usual_properties[i].key))) {
+        i++;
+    }
+    bool has_column = i < count && usual_properties[i].has_column;
+    w->needs_events |= !has_column;
+    if (i == count) {
+        filter_put_property(sql, "properties", key);
+    } else if (page_column_of(key) != NULL) {
+        put_page(w, sql, key, of_view);
+    } else {
+        buf_put_cstr(sql, usual_properties[i].alias);
+    }
+    return has_column ? 0
+                      : analysis_refuse_viewer(
+                            w->call, "a property that the traffic report does not list", e);
+}
+
+static bool is_view(struct slice name)
+{
+    return slice_eq(name, SLICE("$pageview")) || slice_eq(name, SLICE("$screen"));
+}
+
+/* Names are those of the catalog, and PostHog's names of views also match Segment's calls. Without
+ * a name, all events match. */
+static void put_name(struct buf *sql, enum source source, struct slice name)
+{
+    const char *all = source == SOURCE_PARTS ? "part_size" : "1";
+
+    if (name.ptr == NULL) {
+        buf_put_cstr(sql, all);
+        return;
+    }
+    if (is_view(name)) {
+        buf_printf(sql, "if(type = '%s', %s, ", name.ptr[1] == 'p' ? "page" : "screen", all);
+    } else {
+        buf_put_char(sql, '(');
+    }
+    buf_put_cstr(sql, source == SOURCE_PARTS ? "countEqual(names, " : "equals(name, ");
+    statement_put_string(sql, name);
+    buf_put_cstr(sql, "))");
+}
+
+/* The name of a Segment page call can be its path. */
+static bool hides_paths_in_names(const struct call *call)
+{
+    return caller_is_viewer(call->caller) && call_project(call)->page_groups != NULL;
+}
+
+static void note_name(struct writer *w, struct slice name)
+{
+    w->may_match_errors |= name.ptr == NULL || slice_eq(name, SLICE("$exception"));
+    buf_put_cstr(&w->matches, w->matches.len != 0 ? " + " : "");
+    put_name(&w->matches, SOURCE_PARTS, name);
+}
+
+static void put_event(struct writer *w, struct slice name)
+{
+    w->last_is_view = is_view(name);
+    if (w->matches.len == 0) {
+        w->first_is_view = w->last_is_view;
+    }
+    put_name(&w->conditions, w->source, name);
+    if (name.len != 0 && name.ptr[0] == '/' && hides_paths_in_names(w->call)) {
+        buf_put_cstr(&w->conditions, " * (NOT viewed)");
+    }
+    note_name(w, name);
+}
+
+/* `sql` may use {{event name}} and {{listed names}}. */
+static void put_with_names(struct writer *w, struct buf *out, const char *sql)
+{
+    const char *is_listed = hides_paths_in_names(w->call) ? "{{listed unless a viewed path}}"
+                                                          : "name IN {{listed names}}";
+    struct buf list = {0};
+
+    if (w->name_count != 0) {
+        statement_put_strings(&list, w->names, w->name_count);
+    }
+    const struct sql_value *values =
+        SQL_VALUES({"name is listed", .sql = w->name_count != 0 ? is_listed : "0"},
+                   {"listed names", .text = &list});
+    sql_expand(out, sql, &(struct sql_scope){analyses_sql, values, NULL});
+    out->failed |= list.failed;
+    w->needs_each_event = true;
+    buf_free(&list);
+}
+
+/* Like put_event, for any name in a trend's `events`. */
+static int put_events(struct writer *w, struct err *e)
+{
+    struct json_iter names = json_iter_array(call_input(w->call, "events")->text);
+    bool only_views = true;
+
+    w->name_count = 0;
+    for (struct slice name; json_next_element(&names, &name);) {
+        if (call_unescape(w->call, name, &name, e) != 0) {
+            return e->code;
+        }
+        for (size_t i = 0; i < w->name_count; i++) {
+            if (slice_eq(name, w->names[i])) {
+                return err_set(e, ERR_INVALID_REQUEST, "events has the same name twice");
+            }
+        }
+        ensure(w->name_count < EVENTS_MAX);
+        w->names[w->name_count++] = name;
+        only_views &= is_view(name);
+        note_name(w, name);
+    }
+    w->first_is_view = w->last_is_view = only_views;
+    put_with_names(w, &w->conditions, "({{event name}} IN {{listed names}})");
+    return 0;
+}
+
+static struct slice optional_text(const struct call *call, const char *name)
+{
+    const struct input *input = call_input(call, name);
+
+    return input->given ? input->text : (struct slice){0};
+}
+
+/* Extends a condition. `filters` is a JSON object, or empty. */
+static int put_filters(struct writer *w, struct slice filters, struct err *e)
+{
+    struct json_iter members = json_iter_object(filters.len != 0 ? filters : SLICE("{}"));
+    int r = 0;
+
+    for (struct slice name, test; r == 0 && json_next_member(&members, &name, &test);) {
+        struct buf property = {0};
+
+        r = filter_read_name(w->call, &name, e);
+        r = r != 0 ? r : put_property(w, &property, name, w->last_is_view, e);
+        buf_put_char(&property, '\0');
+        buf_put_cstr(&w->conditions, w->source == SOURCE_PARTS ? " * " : " AND ");
+        w->conditions.failed |= property.failed;
+        struct filter f = {
+            .subject = property.failed ? "" : property.ptr,
+            .others = {analysis_matches_original_paths(w->call) ? page_column_of(name) : NULL}};
+        r = r != 0 ? r : filter_put(w->call, &w->conditions, &f, test, e);
+        buf_free(&property);
+    }
+    return r;
+}
+
+/* A breakdown describes the first event name. */
+static int put_breakdown(struct writer *w, struct err *e)
+{
+    const struct input *breakdown = call_input(w->call, "breakdown");
+
+    if (analysis_has_event_breakdown(w->call)) {
+        put_with_names(w, &w->value, "{{event name}}");
+        return 0;
+    }
+    if (breakdown->given && w->session_value == NULL) {
+        return put_property(w, &w->value, breakdown->text, w->first_is_view, e);
+    }
+    buf_put_cstr(&w->value, "''");
+    return 0;
+}
+
+/* `more` has the report, its list of persons, the names that w->conditions defines, and the
+ * condition that a row is needed. */
+static int write_statement(struct writer *w, const struct sql_value *more, struct err *e)
+{
+    if (put_breakdown(w, e) != 0) {
+        return e->code;
+    }
+    struct query_report *out = &((struct analysis *)w->call->state)->report;
+    bool by_profile = w->profile_value.len != 0, by_session = w->session_value != NULL;
+    bool on_events = w->source == SOURCE_EVENTS, unfolded = w->source == SOURCE_EVENTS_OF_PARTS;
+    /* ClickHouse cannot send a time before 1973 to a shard. */
+    bool has_beginning = out->since_s > SESSION_TIME_MIN;
+    char limit[24];
+
+    (void)snprintf(limit, sizeof limit, "%lld",
+                   (long long)call_input(w->call, "persons_limit")->number);
+    struct sql_value values[VALUES_MAX] = {
+        {"has a random ID", .sql = "0"}, /* skipped below if the report may match errors */
+        {"result", .sql = w->choice.len != 0 ? "{{its persons}}" : "{{report}}"},
+        {"is chosen", .text = &w->choice},
+        {"persons limit", .sql = limit},
+        {"extra", w->needs_ids ? "distinct_id" : "''", w->summed.len != 0 ? &w->summed : NULL},
+        {"last ID", .sql = w->needs_ids ? "argMax(extra, micros)" : "''"},
+        {"for a viewer", .sql = w->needs_viewed_pages ? "{{viewed pages}}\n" : ""},
+        {"source", .sql = on_events ? "{{from events}}" : "{{from parts}}"},
+        {"sessions", .sql = by_session ? "{{attributed}}" : ""},
+        {"matched", .sql = by_session ? "attributed" : "selected"},
+        {"session value", .sql = w->session_value},
+        {"value", .text = &w->value},
+        {"profile value", .text = &w->profile_value},
+        {"conditions", .text = &w->conditions},
+        {"late enough", .sql = has_beginning ? "time >= toDateTime64(since, 6)" : "1"},
+        {"broken down", .sql = analysis_breakdown(w->call) != NULL ? "1" : "0"},
+        {"joined value", .sql = by_profile ? "profile_value" : "own_value"},
+        {"links", .sql = by_profile ? "{{links with profile values}}" : "links"},
+        {"each event",
+         .sql = unfolded ? "ARRAY JOIN names AS name, offsets AS delay{{and paths}}{{and pages}}"
+                         : ""},
+        {"delay", .sql = unfolded ? "delay" : "0"},
+        {"and the page",
+         .sql = w->needs_pages || out->kept_parts.len != 0 ? ",\n{{page aliases}}" : ""},
+        {"and the session", .sql = by_session ? ", session_key" : ""},
+        {"and paths", .sql = w->needs_paths ? ", pathnames AS pathname" : ""},
+        {"and pages", .sql = w->needs_pages ? ", pages AS page" : ""}};
+
+    for (size_t i = 0; more->name != NULL; i++) {
+        ensure(i + 1 < VALUES_MAX);
+        if (values[i].name == NULL) {
+            values[i] = *more++;
+        }
+    }
+    struct slice *sql = on_events ? &out->on_events : &out->on_parts;
+    int r = analysis_write(w->call, analyses_sql,
+                           "{{for a viewer}}{{source}}\n{{sessions}}\n{{result}}",
+                           w->may_match_errors ? values + 1 : values, sql, e);
+
+    out->columns = *sql;
+    out->joins_parts = by_session;
+    return r;
+}
+
+static int write_trend(struct writer *w, struct err *e)
+{
+    const struct input *sum = call_input(w->call, "sum");
+    bool several = call_input(w->call, "events")->given;
+    int r = 0;
+    bool many = w->profile_value.len != 0 || (analysis_has_event_breakdown(w->call) && !several) ||
+                (call_input(w->call, "breakdown")->given && w->source != SOURCE_PARTS);
+
+    if (sum->given && !w->needs_ids) {
+        w->needs_events = true;
+        filter_put_property(&w->summed, "properties", sum->text);
+    }
+    if (several) {
+        r = put_events(w, e);
+    } else {
+        w->names[0] = optional_text(w->call, "event");
+        w->name_count = w->names[0].ptr != NULL;
+        put_event(w, w->names[0]);
+    }
+    r = r != 0 ? r : put_filters(w, call_input(w->call, "filters")->text, e);
+    buf_put_cstr(&w->conditions, " AS hits");
+    const struct sql_value *more = SQL_VALUES(
+        {"report", .sql = "{{trend}}"}, {"its persons", .sql = "{{persons of a trend}}"},
+        {"condition names", .sql = "hits"}, {"any condition", .sql = "hits > 0"},
+        {"ranking", .sql = rankings[call_input(w->call, "rank_by")->number]},
+        {"rest row", .sql = analysis_breakdown(w->call) != NULL ? "{{figures of the rest}}" : "[]"},
+        {"adds up", .sql = sum->given ? "1" : "0"},
+        {"counts", .sql = many ? "{{counts of the top values}}" : "{{counts of all values}}"});
+    return r != 0 ? r : write_statement(w, more, e);
+}
+
+static int write_funnel(struct writer *w, struct err *e)
+{
+    const struct input *step_filters = call_input(w->call, "step_filters");
+    struct json_iter steps = json_iter_array(call_input(w->call, "steps")->text);
+    struct json_iter filters =
+        json_iter_array(step_filters->given ? step_filters->text : SLICE("[]"));
+    struct buf names = {0}, tests = {0};
+    struct slice name, filter;
+    char window[24];
+    int r = 0;
+
+    w->needs_each_event = true;
+    for (unsigned i = 0; r == 0 && json_next_element(&steps, &name); i++) {
+        r = call_unescape(w->call, name, &name, e);
+        buf_put_cstr(&names, i == 0 ? "" : ", ");
+        statement_put_string(&names, name);
+        buf_printf(&tests, "%ss = %u", i == 0 ? "" : ", ", i);
+        buf_printf(&w->conditions, "%s%u * (", i == 0 ? "toUInt16(" : ")\n      + ", 1u << i);
+        put_event(w, name);
+        if (r == 0 && i == 0) {
+            r = put_filters(w, call_input(w->call, "filters")->text, e);
+        }
+        if (r == 0 && json_next_element(&filters, &filter)) {
+            r = put_filters(w, filter, e);
+        }
+    }
+    buf_put_cstr(&w->conditions, ")) AS steps");
+    (void)snprintf(window, sizeof window, "%lld",
+                   (long long)call_input(w->call, "window_seconds")->number);
+    w->needs_ids |= call_input(w->call, "list_dropped")->number != 0;
+    bool broken_down = analysis_breakdown(w->call) != NULL;
+    const struct sql_value *more = SQL_VALUES(
+        {"values by start", .sql = broken_down ? "groupArrayIf((tick, value), s = 0)" : "[]"},
+        {"value of the attempt", .sql = broken_down ? "{{value at the counted start}}" : "''"},
+        {"report", .sql = "{{funnel}}"}, {"its persons", .sql = "{{persons of a funnel}}"},
+        {"condition names", .sql = "steps"}, {"any condition", .sql = "steps > 0"},
+        {"step names", .text = &names}, {"step tests", .text = &tests}, {"window", .sql = window});
+    r = r != 0 ? r : write_statement(w, more, e);
+    buf_free(&names);
+    buf_free(&tests);
+    return r;
+}
+
+static int write_retention(struct writer *w, struct err *e)
+{
+    struct query_report *report = &((struct analysis *)w->call->state)->report;
+    bool broken_down = analysis_breakdown(w->call) != NULL;
+    bool ever = call_input(w->call, "cohort")->number == COHORT_FIRST_EVER;
+    struct slice first = optional_text(w->call, "event");
+    struct slice again = optional_text(w->call, "return_event");
+
+    report->since_s = ever ? SESSION_TIME_MIN : report->since_s;
+    w->needs_each_event |= call_input(w->call, "breakdown")->given;
+    /* The filters of first_ever describe the person's first event. */
+    bool tests_first = ever && call_input(w->call, "filters")->given;
+    w->needs_each_event |= tests_first;
+    put_event(w, first);
+    int r = put_filters(w, call_input(w->call, "filters")->text, e);
+    buf_put_cstr(&w->conditions, " AS started,\n      ");
+    if (tests_first) {
+        put_name(&w->conditions, w->source, first);
+    } else {
+        buf_put_cstr(&w->conditions, "started");
+    }
+    buf_put_cstr(&w->conditions, " AS began_with,\n      ");
+    put_event(w, again.ptr != NULL ? again : first);
+    buf_put_cstr(&w->conditions, " AS came_back");
+    const struct sql_value *more = SQL_VALUES(
+        {"report", .sql = "{{retention}}"},
+        {"its persons", .sql = "{{persons of a retention table}}"},
+        {"condition names", .sql = "began_with, started, came_back"},
+        {"any condition", .sql = "began_with > 0 OR came_back > 0"},
+        {"first event starts",
+         .sql = tests_first ? "minIf(micros, started > 0) = minIf(micros, began_with > 0)" : "1"},
+        {"first value", .sql = broken_down ? "argMinIf(value, micros, started > 0)" : "''"});
+    return r != 0 ? r : write_statement(w, more, e);
+}
+
+typedef int write_fn(struct writer *w, struct err *e);
+
+static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
+{
+    const struct input *breakdown = call_input(w->call, "breakdown");
+    const struct input *by_profile = call_input(w->call, "person_breakdown");
+    struct query_report *report = &((struct analysis *)w->call->state)->report;
+
+    if (breakdown->given && by_profile->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "give either breakdown or person_breakdown");
+    }
+    w->session_value = breakdown->given ? session_value_of(breakdown->text) : NULL;
+    w->needs_each_event |= w->session_value != NULL;
+    if (by_profile->given) {
+        filter_put_property(&w->profile_value, "profile", by_profile->text);
+    }
+    int r = writer(w, e);
+    if (r == 0 && w->source == SOURCE_EVENTS && !w->matches.failed) {
+        const char *copy = arena_copy(w->call->arena, buf_slice(&w->matches));
+
+        report->matches = slice_of(copy, copy != NULL ? w->matches.len : 0);
+    }
+    buf_free(&w->value);
+    buf_free(&w->profile_value);
+    buf_free(&w->summed);
+    buf_free(&w->conditions);
+    buf_free(&w->matches);
+    return r;
+}
+
+static int query_with(struct call *call, write_fn *writer, int64_t intervals_max, struct err *e)
+{
+    struct writer w = {.call = call, .source = SOURCE_EVENTS};
+    int r = analysis_begin(call, intervals_max, 1, e);
+
+    r = r != 0 ? r : analysis_choose_persons(call, &w.choice, e);
+    w.needs_ids = w.choice.len != 0;
+    r = r != 0 ? r : write_for_source(&w, writer, e);
+    if (r == 0 && !w.needs_events) {
+        bool each_event = w.needs_each_event || w.needs_paths || w.needs_pages;
+
+        w.source = each_event ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
+        r = write_for_source(&w, writer, e);
+    }
+    struct query_report *report = &((struct analysis *)call->state)->report;
+    if (report->joins_parts && report->since_s > SESSION_TIME_MIN) {
+        report->since_s -= LOOK_BACK_S;
+    } else if (w.needs_viewed_pages && report->since_s > SESSION_TIME_MIN) {
+        report->since_s -= VIEWS_LOOK_BACK_S;
+    }
+    /* A shard cannot look up all shards' views while it reads its events. */
+    if (w.needs_viewed_pages) {
+        report->on_events = SLICE("");
+    }
+    buf_free(&w.choice);
+    return r != 0 ? r : analysis_run(call, e);
+}
+
+int analyses_run_trend(struct call *call, struct err *e)
+{
+    return query_with(call, write_trend, TREND_INTERVALS_MAX, e);
+}
+
+int analyses_run_funnel(struct call *call, struct err *e)
+{
+    return query_with(call, write_funnel, 0, e);
+}
+
+int analyses_run_retention(struct call *call, struct err *e)
+{
+    return query_with(call, write_retention, RETENTION_INTERVALS_MAX, e);
+}

@@ -1,6 +1,6 @@
-/* analyses_writer: writes and runs the statements of a trend, a funnel or a retention table. */
-#ifndef API_REPORTS_ANALYSES_WRITER_H
-#define API_REPORTS_ANALYSES_WRITER_H
+/* analyses: writes and runs the statements of a trend, a funnel or a retention table. */
+#ifndef API_REPORTS_ANALYSES_H
+#define API_REPORTS_ANALYSES_H
 
 #include "api/reports/analysis.h"
 
@@ -13,7 +13,7 @@
 enum cohort { COHORT_FIRST_IN_PERIOD, COHORT_FIRST_EVER };
 enum measure { MEASURE_PERSONS, MEASURE_EVENTS, MEASURE_SUM, MEASURE_MEAN };
 
-/* Return one of these from prepare. analyses.c defines and checks their inputs. */
+/* Return one of these from prepare. analyses_api.c defines and checks their inputs. */
 int analyses_run_trend(struct call *call, struct err *e) MUST_CHECK;
 int analyses_run_funnel(struct call *call, struct err *e) MUST_CHECK;
 int analyses_run_retention(struct call *call, struct err *e) MUST_CHECK;
