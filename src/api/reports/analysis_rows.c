@@ -145,6 +145,15 @@ static void put_exclusion_advice(struct buf *hint, const struct analysis *a)
     }
 }
 
+static void put_missing_property(struct buf *hint, const struct call *call, struct slice property)
+{
+    bool means_name = is_operation(call, "get-trend") && slice_eq(property, SLICE("event"));
+
+    buf_printf(hint, "no matching event has the property %s; %s", property.ptr,
+               means_name ? "event_breakdown splits by event name"
+                          : "person_breakdown reads profile values");
+}
+
 /* A misspelled name is not an error, and looks the same as no activity. */
 static void put_hint(struct call *call, int64_t value_count, uint64_t not_numbers,
                      bool rest_has_mean)
@@ -195,12 +204,7 @@ static void put_hint(struct call *call, int64_t value_count, uint64_t not_number
                      "no matching event belongs to a visit that has such a value; it needs the "
                      "visit's session ID, or a visit of the same person in the 30 days before it");
     } else if (!valued && breakdown == call_input(call, "breakdown")) {
-        bool means_name =
-            is_operation(call, "get-trend") && slice_eq(breakdown->text, SLICE("event"));
-
-        buf_printf(&hint, "no matching event has the property %s; %s", breakdown->text.ptr,
-                   means_name ? "event_breakdown splits by event name"
-                              : "person_breakdown reads profile values");
+        put_missing_property(&hint, call, breakdown->text);
     } else if (!valued) {
         buf_printf(&hint, "no matching person has the profile value %s", breakdown->text.ptr);
     } else if (is_operation(call, "get-trend") && call_input(call, "sum")->given &&
