@@ -234,6 +234,9 @@ int auth_request_sources(struct store *store, const struct http_request *req, st
         return 0;
     }
     int r = auth_caller(store, req, &caller, e);
+    if (r != 0 && store == NULL) { /* the key may have a limit */
+        return err_set(e, ERR_OVERLOADED, "keys cannot be verified until the disk has free space");
+    }
     if (r != 0) {
         return http_needs_credential(req) ? r : 0;
     }

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 import tracer
-from conftest import verify
+from conftest import batch, verify
 from mutation_client import Client, edit_database
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from test_queue_storage import MIB, ask, file_size, make_older, page_view, problems
@@ -37,6 +37,12 @@ def test_a_released_queue_migrates_on_a_disk_without_space(small_disk, make_serv
         leave_free(small_disk / "ballast", free_kib << 10)
         server.start()
         assert server.get("/readyz").status == 503
+        if free_kib == 0:  # the queue is closed, so the server cannot tell whether a key is limited to some sources
+            key = {"Authorization": "Bearer tms_any"}
+            for response in (server.get("/v1/events", headers=key), server.get("/v1/streams", headers=key),
+                             server.append(batch("b"), headers=key)):
+                assert response.status == 429 and b"keys cannot be verified" in response.body
+            assert server.get("/v1/events").status == server.get("/v1/events", headers=key, unix=True).status == 200
         server.kill()
     assert "the queue is waiting for disk space" in (workdir / "serve-0.log").read_text()
     leave_free(small_disk / "ballast", 0)
