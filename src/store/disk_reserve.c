@@ -112,7 +112,8 @@ static struct disk_reserve levels(const struct shares *s)
                                  s->working + s->recovery - least(s->recovery, state.held_bytes),
                              .inodes = s->working_inodes + s->recovery_inodes -
                                        least(s->recovery_inodes, state.held_inodes),
-                             .margin_bytes = s->working / 2};
+                             .margin_bytes = s->working / 2,
+                             .held_bytes = state.held_bytes};
 
     r.reached = r.free_bytes < r.bytes || r.free_inodes < r.inodes;
     r.near = r.free_bytes / 3 < s->working + s->recovery ||

@@ -17,6 +17,7 @@ struct disk_reserve {
     uint64_t free_bytes, free_inodes; /* the latter is UINT64_MAX if inodes are not counted */
     uint64_t bytes, inodes;           /* delivery to the engine stops below these */
     uint64_t margin_bytes;            /* capture stops this much earlier */
+    uint64_t held_bytes;              /* allocated to its files, and so not free */
     bool reached;                     /* free space or inodes are below the reserve */
     bool near;                        /* or they soon may be */
 };

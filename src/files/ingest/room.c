@@ -23,6 +23,7 @@
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "base/thread.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 
@@ -342,17 +343,39 @@ static int read_disk(const struct room *r, struct os_disk *disk, struct err *e)
     return 0;
 }
 
+/* What even an empty server occupies. A compressing file system stores less than these sizes. */
+static uint64_t preallocated_bytes(const struct room *r, const struct os_disk *disk)
+{
+    static const char *const names[] = {"journal/tail.ndjson", "journal/tail.next"};
+    struct disk_reserve reserve;
+    char path[OS_PATH_BYTES];
+    struct os_stat data, file;
+
+    if (os_stat(r->data, &data) != 0) {
+        return 0;
+    }
+    disk_reserve_read(&reserve);
+    uint64_t sum = reserve.held_bytes, used = excess(disk->bytes, disk->free_bytes);
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        if (path_join(path, r->data, names[i], NULL) == 0 && os_stat(path, &file) == 0 &&
+            file.device == data.device) {
+            sum += file.size;
+        }
+    }
+    return sum < used ? sum : used;
+}
+
 static int check_capacity(const struct room *r, const struct os_disk *disk, uint64_t bytes,
                           struct err *e)
 {
-    uint64_t capacity = excess(disk->bytes, room_floor(r->min_free_bytes, disk->bytes));
+    uint64_t capacity = excess(disk->bytes - preallocated_bytes(r, disk),
+                               room_floor(r->min_free_bytes, disk->bytes));
     if (bytes <= capacity || capacity == 0) { /* a server that admits nothing has no size limit */
         return 0;
     }
     return err_set(e, ERR_MAX_SIZE_EXCEEDED,
-                   "the upload can never fit on this server: it needs %llu bytes, including any "
-                   "copies on the data disk, and that disk holds %llu above min_free_bytes and "
-                   "the disk reserve",
+                   "the upload can never fit: it needs %llu bytes with its copies, and the data "
+                   "disk has at most %llu above min_free_bytes and the disk reserve",
                    (unsigned long long)bytes, (unsigned long long)capacity);
 }
 

@@ -22,6 +22,11 @@ def site(small_disk, make_server, workdir):  # noqa: F811
     server.stop()
 
 
+def preallocated_bytes(site):
+    """The reserve's file and the history's two generations."""
+    return (site.server.data / "reserve/space").stat().st_blocks * 512 + 2 * MIB
+
+
 def restart(site, *args):
     site.server.stop()
     site.server.args += args
@@ -119,7 +124,7 @@ def test_inodes_are_reserved_too(site):
 def test_an_upload_that_can_never_fit_with_its_copies_gets_413(site, local, merges):
     project, times = site.project(*merging() * merges, local=local), 1 + local + merges
     site.leave(10)
-    capacity = DISK_MIB * MIB - (shutil.disk_usage(site.disk).free - site.spare_bytes())
+    capacity = DISK_MIB * MIB - preallocated_bytes(site) - (shutil.disk_usage(site.disk).free - site.spare_bytes())
     assert not site.create(project, {"Upload-Length": str(capacity // times - MIB)})  # 429: it could fit later
     size, deferred = capacity // times + MIB, site.create(project, {"Upload-Defer-Length": "1"})
     for method, path, headers in (("POST", f"?project={project}", TUS),
@@ -130,12 +135,25 @@ def test_an_upload_that_can_never_fit_with_its_copies_gets_413(site, local, merg
     assert site.patch(deferred, warc(1), headers={"Upload-Length": str(len(warc(1)))})
 
 
+def test_an_empty_server_admits_an_upload_or_gives_413(small_disk, make_server, workdir):  # noqa: F811
+    server = make_server("--generation-bytes", "64MiB", name=str(small_disk / "data"), env=ENV)
+    site = DiskSite(server, workdir)
+    project = site.project()
+    wait_for(lambda: shutil.disk_usage(small_disk).used >= 136 * MIB, "two generations and the reserve")
+    room = site.spare_bytes()
+    for percent, status in (85, 413), (55, 413), (45, 201):
+        headers = {**TUS, "Upload-Length": str(room * percent // 100)}
+        assert server.request("POST", f"/files/?project={project}", b"", headers).status == status
+    server.stop()
+
+
 def test_parts_count_toward_413_and_an_admitted_upload_never_gets_it(site):
     local, remote, content = site.project(), site.project(local=False), warc(8)
     admitted = site.create(local, {"Upload-Length": str(40 * MIB)})
     part = site.create(remote, {"Upload-Length": str(len(content)), "Upload-Concat": "partial"})
     assert site.patch(part, content)
-    restart(site, "--min-free-bytes", f"{DISK_MIB - 44}MiB")
+    restart(site, "--min-free-bytes", str((DISK_MIB - 44) * MIB - preallocated_bytes(site)))
+    (site.disk / "other data").write_bytes(content)
     assert not site.patch(admitted, b"x")
     for times, status in (4, 429), (5, 413):
         headers = {**TUS, "Upload-Concat": "final;" + " ".join([f"/files/{part}"] * times)}
