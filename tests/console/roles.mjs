@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import { after, before, test } from 'node:test';
 import { freePort } from '../../tests/clients/server.mjs';
 import { addFilter, choose, follow, shows } from './analytics.mjs';
-import { audit, browser, click, dialog, downloaded, page, post, rowCount, rows, see, server, work } from './fixture.mjs';
+import { audit, browser, click, dialog, downloaded, page, post, rowCount, rows, see, server, until, work } from './fixture.mjs';
 
 const RECEIVER = `127.0.0.1:${await freePort()}`; // No event follows the webhook's creation, so nothing is sent.
 const daysAgo = (days) => new Date(Date.now() - days * 864e5).toISOString();
@@ -106,13 +106,37 @@ const TRAFFIC = {
     await click('Remove filter: Page is not /page-1');
     await visitors(10);
   },
-  async metric() {
-    await page.locator('.metrics button', { hasText: 'Sessions' }).first().click();
-    await see('Sessions', page.locator('.metrics [aria-pressed=true]'));
+  async 'every period'() {
+    await visitors(10);
+    const others = page.getByRole('combobox', { name: 'Period' }).locator('option:not(:checked, [value=custom])');
+    const periods = await others.evaluateAll((options) => options.map(({ value }) => value));
+    for (const period of periods.filter((value) => value !== 'all')) {
+      const [response] = await Promise.all([page.waitForResponse(/traffic$/), choose('Period', period)]);
+      assert.equal(response.status(), 200, period);
+    }
+    await choose('Period', 'all');
+    await page.waitForURL(/#.*range=all/);
+    await visitors(11);
   },
-  async list() {
+  async 'every metric and list'() {
+    await visitors(10);
+    const switches = await page.locator('.result button[aria-pressed]').all();
+    assert.equal(switches.length, 18);
+    for (const button of switches.reverse()) { // the first of each group starts as pressed
+      await button.click();
+      await button.and(page.locator('[aria-pressed=true]')).waitFor();
+    }
     await click('Browsers');
     await see('Firefox');
+  },
+  async 'the chart and its downloads'() {
+    await until('a tooltip', async () => { // scrolling to the chart can remove the first one
+      await page.getByRole('img', { name: /^Visitors/ }).hover();
+      return page.locator('.tooltip', { hasText: 'Visitors' }).isVisible();
+    });
+    assert.equal(await csvRows('traffic chart'), 60);
+    assert.equal(await csvRows('traffic totals'), 2);
+    assert.equal(await csvRows('pages'), 10);
   },
 };
 
@@ -172,6 +196,9 @@ test('an analyst uses the traffic report', async (t) => {
     await page.getByLabel('Name', { exact: true }).fill('Weekly');
     await click('Save report');
     await see('Report saved');
+  }, async sql() {
+    await follow('Open as SQL');
+    await see(/^[1-9]\d* rows? in /);
   } });
 });
 
