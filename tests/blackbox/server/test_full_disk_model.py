@@ -199,14 +199,14 @@ class Model:
         project, mib = self.refused
         if id := self.site.begin(project, mib):
             assert self.site.server.request("DELETE", f"/files/{id}", headers=TUS).status == 204
-            return True
         waiting = self.site.waiting()
         undelivered = sum(not self.site.is_delivered(id) for files in self.files.values() for id in files)
         # Their copies are not written yet, so only the files themselves would add to the free space.
         room_without_them = self.site.spare_bytes() + sum(row["bytes"] for row in waiting.values())
+        would_fit = room_without_them >= len(warc(mib)) * self.stored_times[project] + METADATA_BYTES
         return (undelivered == sum(row["artifacts"] for row in waiting.values())
                 and all(row["bytes"] < self.targets_mib[name] * MIB for name, row in waiting.items())
-                and (not waiting or room_without_them < len(warc(mib)) * self.stored_times[project] + METADATA_BYTES))
+                and (id is not None or not waiting or not would_fit))
 
     def deliver(self):
         self.run(self.resume)
