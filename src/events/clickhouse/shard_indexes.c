@@ -72,9 +72,13 @@ static bool send_optional(struct script *s)
 
     if (!accepted && s->result.code > 0) {
         if (!atomic_exchange(&warned[shard_index(s->target)], true)) {
+            /* ClickHouse names only the first missing right, and later refusals are not logged. */
+            const char *rights = "; each view's database needs SELECT, INSERT, CREATE TABLE, "
+                                 "CREATE VIEW, DROP TABLE and DROP VIEW";
+
             log_line(LOG_WARN, "shards",
-                     "cannot replace the views, so queries may not use the shard's indexes: %s",
-                     s->result.text);
+                     "cannot replace the views, so queries may not use the shard's indexes: %s%s",
+                     s->result.text, s->result.code == CODE_ACCESS_DENIED ? rights : "");
         }
         script_recover(s);
     }

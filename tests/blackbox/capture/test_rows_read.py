@@ -123,6 +123,8 @@ def test_a_shard_keeps_its_earlier_views_until_they_can_be_replaced():
         assert restart(users, relay.url) == 0
         assert server.log.count("cannot replace the view") == 2, server.log
         assert rows_read(client, count_day)[1] > OLD_EVENTS
+        [advised] = re.findall("database needs (.*)", server.log)
+        users = re.sub("GRANT [A-Z, ]+ ON q_local", f"GRANT {advised.replace(' and', ',')} ON q_local", users)
         assert restart(users, second.url) == len(views)
         assert rows_read(client, count_day)[1] < OLD_EVENTS
 
