@@ -1,8 +1,6 @@
 /* The response of a trend, a funnel or a retention table, from the rows of its statement. */
 #include "api/reports/analysis.h"
 
-#include <stdlib.h>
-
 #include "base/ensure.h"
 
 #define NAME_ADVICE "; names must be exactly as the project's catalog lists them"
@@ -224,6 +222,13 @@ static void put_hint(struct call *call, int64_t value_count, uint64_t not_number
     buf_free(&hint);
 }
 
+static uint64_t count_of(struct slice json)
+{
+    uint64_t count;
+
+    return json_u64(json, &count) ? count : 0;
+}
+
 /* Writes a trend's `rest`. Returns how many of its summed values are not numbers. */
 static uint64_t put_rest(struct call *call, uint64_t value_count, bool *has_mean)
 {
@@ -246,7 +251,7 @@ static uint64_t put_rest(struct call *call, uint64_t value_count, bool *has_mean
     }
     *has_mean = json_type_of(figure) == JSON_NUMBER;
     jw_end_object(call->out);
-    return json_next_element(&figures, &figure) ? strtoull(figure.ptr, NULL, 10) : 0;
+    return json_next_element(&figures, &figure) ? count_of(figure) : 0;
 }
 
 /* The first list of the output takes the rows, and a second one takes the totals. */
@@ -267,7 +272,7 @@ int analysis_send_rows(struct call *call, struct err *e)
             } else if (list != call->op->output && !is_null(row, "total_events")) {
                 put_row(call, list, row);
                 if (json_member(row, SLICE("not_number_count"), &value)) {
-                    not_numbers += strtoull(value.ptr, NULL, 10);
+                    not_numbers += count_of(value);
                 }
             }
             (void)json_member(row, SLICE("value_count"), &count);
@@ -275,11 +280,11 @@ int analysis_send_rows(struct call *call, struct err *e)
         jw_end_array(call->out);
     }
     if (is_operation(call, "get-trend")) {
-        not_numbers += put_rest(call, strtoull(count.ptr, NULL, 10), &rest_has_mean);
+        not_numbers += put_rest(call, count_of(count), &rest_has_mean);
         jw_uint(call->out, "not_numbers", not_numbers);
     }
     jw_raw(call->out, "breakdown_values", count);
-    put_hint(call, strtoll(count.ptr, NULL, 10), not_numbers, rest_has_mean);
+    put_hint(call, (int64_t)count_of(count), not_numbers, rest_has_mean);
     analysis_put_statement(call);
     return 0;
 }
