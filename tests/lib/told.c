@@ -423,6 +423,13 @@ static bool names_the_cause(enum told_kind kind, int r, const struct err *e)
     return false;
 }
 
+static bool retried;
+
+void told_retried(void)
+{
+    retried = true;
+}
+
 /* calls: of a run without a fault. */
 static uint64_t once(const struct told_op *op, void *world, enum told_kind kind, uint64_t at,
                      uint64_t calls)
@@ -430,6 +437,7 @@ static uint64_t once(const struct told_op *op, void *world, enum told_kind kind,
     static const char *const kinds[] = {"a call", "SQLite", "an allocation"};
     struct err e = {0};
     int64_t before = live;
+    retried = false;
     op->begin(world);
     arm(kind, at);
     int r = op->run(world, &e);
@@ -437,7 +445,7 @@ static uint64_t once(const struct told_op *op, void *world, enum told_kind kind,
     if (at == 0 && r != 0) {
         fail_msg("%s: without a fault: %s", op->name, e.text);
     }
-    bool whole = op->retries && seen >= at + calls;
+    bool whole = op->retries && (retried || seen >= at + calls);
     if (struck && r == 0 && !whole && !may(op)) {
         print_error("%s: %s failed (%llu: %s), and nobody was told\n", op->name, kinds[kind],
                     (unsigned long long)at, struck_what);

@@ -39,6 +39,10 @@ struct told_op {
  * place of the program (by the stack above it) the first and the last fail. */
 void told_sweep(const struct told_op *op, void *world);
 
+/* Reports that the running operation has repeated all its work. For one that `retries` with fewer
+ * calls than its first attempt made. */
+void told_retried(void);
+
 /* While it is on, allocations and calls of SQLite are the test's own and do not fail. */
 void told_rest(bool on);
 

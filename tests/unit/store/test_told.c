@@ -405,12 +405,22 @@ static int run_verify(void *ctx, struct err *e)
     return r;
 }
 
+/* A second pass finds its pages in the copy, and does not write them again. */
+static void count_passes(void *ctx, uint64_t done, uint64_t total)
+{
+    unsigned *passes = ctx;
+    if (done == total && ++*passes > 1) {
+        told_retried();
+    }
+}
+
 static int run_copy(void *ctx, struct err *e)
 {
     struct world *w = ctx;
+    unsigned passes = 0;
     char to[256];
     path_of(&w->k, "copy", to);
-    return store_copy(w->k.dir, STORE_FILE, to, NULL, NULL, e);
+    return store_copy(w->k.dir, STORE_FILE, to, count_passes, &passes, e);
 }
 
 static void end_copy(void *ctx, int r)
