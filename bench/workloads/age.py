@@ -95,7 +95,7 @@ def compare_days(build: pathlib.Path) -> None:
 
 
 def main(build: pathlib.Path) -> None:
-    steps = os.environ.get("STEPS", ALL_STEPS).split()
+    steps = os.environ.get("STEPS", ALL_STEPS).replace(",", " ").split()
     if not steps or set(steps) - set(ALL_STEPS.split()):
         sys.exit(f"STEPS takes some of: {ALL_STEPS}")
     if "days" in steps:
