@@ -15,6 +15,7 @@
  * produce. */
 #include <dirent.h>
 #include <errno.h>
+#include <linux/magic.h>
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
@@ -227,6 +228,10 @@ static int real_disk(const char *path, struct os_disk *out)
                                 .inodes = fs.f_files,
                                 .free_inodes = fs.f_ffree,
                                 .kind = (uint64_t)fs.f_type & UINT32_MAX};
+        /* On Btrfs and others, this difference can be temporary. */
+        if (out->kind == EXT4_SUPER_MAGIC && fs.f_bfree > fs.f_bavail) {
+            out->root_bytes = blocks_bytes(fs.f_bfree - fs.f_bavail, block);
+        }
     }
     return got;
 }

@@ -355,7 +355,8 @@ static uint64_t preallocated_bytes(const struct room *r, const struct os_disk *d
         return 0;
     }
     disk_reserve_read(&reserve);
-    uint64_t sum = reserve.held_bytes, used = excess(disk->bytes, disk->free_bytes);
+    uint64_t sum = reserve.held_bytes;
+    uint64_t used = excess(disk->bytes, disk->free_bytes + disk->root_bytes);
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         if (path_join(path, r->data, names[i], NULL) == 0 && os_stat(path, &file) == 0 &&
             file.device == data.device) {
@@ -369,7 +370,7 @@ static int check_capacity(const struct room *r, const struct os_disk *disk, uint
                           struct err *e)
 {
     uint64_t capacity = excess(disk->bytes - preallocated_bytes(r, disk),
-                               room_floor(r->min_free_bytes, disk->bytes));
+                               disk->root_bytes + room_floor(r->min_free_bytes, disk->bytes));
     if (bytes <= capacity || capacity == 0) { /* a server that admits nothing has no size limit */
         return 0;
     }

@@ -35,7 +35,8 @@ def small_disk(request, workdir):
         image = workdir / "image"
         with open(image, "wb") as file:
             file.truncate(mib << 20)
-        mounted = run("mkfs.ext4", "-q", "-F", "-m", "0", str(image))
+        root_percent = getattr(request.module, "ROOT_PERCENT", 0)
+        mounted = run("mkfs.ext4", "-q", "-F", "-m", str(root_percent), str(image))
         if mounted.returncode == 0:
             mounted = run("mount", "-o", "loop", str(image), str(point))
     if mounted.returncode != 0:
