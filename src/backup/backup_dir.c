@@ -189,6 +189,15 @@ static int read_last(struct backup *b, struct err *e)
     return r;
 }
 
+/* Without its list, a staging copy cannot show whether data was lost, so the operator decides. */
+static int explain_damaged_list(const struct backup *b, struct err *e)
+{
+    return err_set(e, ERR_CORRUPT,
+                   "%.120s/" BACKUP_LIST " is missing or damaged, so the check for lost data "
+                   "cannot run. If the data directory has lost nothing, pass --replace",
+                   b->dir);
+}
+
 static int make_tree(struct backup *b, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
@@ -213,6 +222,7 @@ int backup_begin(struct backup *b, const char *dir, struct err *e)
     }
     if (r == 0) {
         r = read_last(b, e);
+        r = r == ERR_CORRUPT && b->options.staging ? explain_damaged_list(b, e) : r;
     }
     if (r == 0) {
         r = backup_prune(b->dir, &b->last, e);

@@ -152,6 +152,16 @@ def test_a_garbled_copy_is_repaired_and_waives_nothing(site):
 
 
 @pytest.mark.costly
+def test_a_damaged_list_of_the_copy_names_its_remedy(site):
+    for damage in os.unlink, lambda path: path.write_bytes(path.read_bytes().replace(b"tallyman.", b"tallymen.")):
+        damage(site.data / "offsite/copy/backup.json")
+        message = site.remote.fails(site.data, code=3)
+        assert "offsite/copy/backup.json is missing or damaged" in message and "--replace" in message
+        site.remote.backup(site.data, "--replace")
+        site.assert_backs_up()
+
+
+@pytest.mark.costly
 def test_a_copy_without_a_record_is_compared_and_not_overwritten(site):
     """Version 0.7.0 left the same tree, but no record."""
     for lose in os.unlink, lambda path: path.write_bytes(bytes(path.stat().st_size)):
