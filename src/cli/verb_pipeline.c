@@ -61,6 +61,7 @@ static int list_pipelines(struct command *c)
                                            {.name = "lag_seconds"},
                                            {.name = "dead_letters"},
                                            {.name = "error"},
+                                           {.name = "sources"},
                                            {0}};
     struct client_answer response = {0};
     struct slice rows;

@@ -98,9 +98,9 @@ static const struct check checks[] = {
      PIPELINES("paused = '' AND error <> ''", "printf(' (failed attempts: %d)', attempts)")},
     {{"pipeline_halted", "A webhook or export has paused itself",
       "`tallyman pipeline show PROJECT ID` has the cause. If it is `grant_revoked`, run `tallyman "
-      "pipeline delete PROJECT ID` unless you still trust the destination. Otherwise fix it, then "
-      "run `tallyman pipeline resume PROJECT ID`. After a restore, add `--reviewed`, and for an "
-      "export `--adopt`.",
+      "pipeline delete PROJECT ID` unless you still trust the destination: resuming sends it "
+      "everything since the revocation. Fix any other cause, then run `tallyman pipeline resume "
+      "PROJECT ID`. After a restore, add `--reviewed`, and for an export `--adopt`.",
       false},
      QUEUE,
      SCOPES_PIPELINE_STATUS,

@@ -84,6 +84,19 @@ static void warn_of_name(struct call *call, struct slice name)
     jw_cstr(call->out, "warning", text);
 }
 
+static int check_source_of_name(struct slice limit, struct slice name, struct err *e)
+{
+    struct slice source = text_take_until(&name, '/');
+
+    if (sources_check_read(limit, source, e) == 0) {
+        return 0;
+    }
+    source = text_shorten(source, NAME_SHOWN_BYTES);
+    return err_set(e, ERR_FORBIDDEN,
+                   "names has the source \"%.*s\", which is not among this webhook's sources",
+                   (int)source.len, source.ptr);
+}
+
 /* A name with another source would silently match nothing. So would one that no stream can have,
  * but for compatibility the first of those only gets a warning. */
 int webhook_check_names(struct call *call, struct err *e)
@@ -101,7 +114,7 @@ int webhook_check_names(struct call *call, struct err *e)
             may_warn = false;
         }
         if (r == 0 && text_has(name, "/")) {
-            r = sources_check_read(limit, text_take_until(&name, '/'), e);
+            r = check_source_of_name(limit, name, e);
         }
     }
     return r;

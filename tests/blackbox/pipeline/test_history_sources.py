@@ -73,6 +73,10 @@ def test_an_administrator_chooses_the_sources(start, receiver, workdir):
     assert "--source history" in server.cli(*create, "--sources", "shop", check=1).stderr
     assert server.cli(*create, "--source", "history", "--sources", "shop, crm,shop", check=0).stderr == ""
     assert [p["sources"] for p in client.call("list-pipelines", "pipelines", 200)["pipelines"]] == [["shop", "crm"]]
+    header, row = server.cli("pipeline", "list", client.name, check=0).stdout.splitlines()
+    assert header.endswith("SOURCES") and row.endswith("shop,crm")
+    conflict = server.cli(*create, "--source", "history", "--sources", "shop", "--names", "hr/orders", check=1)
+    assert "\"hr\", which is not among this webhook's sources" in conflict.stderr
     assert '"shop/*", so it' in server.cli(*create, "--source", "history", "--names", "shop/*", check=0).stderr
     fill(server)
     assert received(receiver, 2) == ["shop/orders", "shop/users"]
