@@ -55,7 +55,9 @@ def test_each_attempt_has_its_own_repeatable_ids(client):
         totals, messages = load(client, *case, "--attempt", "2", "--timezone", "Asia/Seoul")
         assert totals == (0, 1, 0) and "Undo an import" in messages
     assert load(client, line(distinct_id="") + "{]\n", "--attempt", "2", check=4)[0] == (0, 0, 2)
-    assert "needs a name" in client.server.cli("import", client.name, "-", "--attempt", "", input="", check=2).stderr
+    for name in "", "--dry-run":
+        refused = client.server.cli("import", client.name, "-", "--attempt", name, input="", check=2)
+        assert "needs a name" in refused.stderr
 
 
 def test_the_uuid_of_an_attempt_never_changes(client):
