@@ -10,7 +10,10 @@ async function addBound(opener, condition, number) {
   await click(opener);
   await choose('Property', 'amount');
   await choose('Condition', condition);
-  await dialog.getByLabel('Number').fill(number);
+  const input = dialog.getByLabel('Number');
+  await input.pressSequentially('49,9');
+  assert.equal(await input.evaluate((element) => element.checkValidity()), false);
+  await input.fill(number);
   await click('Apply');
   await dialog.waitFor({ state: 'detached' });
 }

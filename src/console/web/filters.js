@@ -24,6 +24,11 @@ const OPERATORS = {
   not_contains: 'does not contain',
   starts_with: 'starts with',
 };
+// A field of type "number" would silently read 49,9 as 499.
+const NUMBER_TEXT = {
+  pattern: String.raw`-?\d*\.?\d+`,
+  title: 'A number such as 100 or 49.9, without commas',
+};
 /** Each takes one number. @type {Record<string, string>} */
 const BOUNDS = {
   gt: 'is greater than',
@@ -240,7 +245,7 @@ export function askFilter(
   const bound = h(
     'fieldset',
     {},
-    field('Number', h('input', { name: 'bound', type: 'number', step: 'any', required: true })),
+    field('Number', h('input', { name: 'bound', required: true, ...NUMBER_TEXT })),
   );
   function showValue() {
     texts.hidden = texts.disabled = condition.value in BOUNDS;

@@ -134,5 +134,6 @@ def test_wrong_requests_name_their_cause(client):
         assert cause in analyze(client, "trend", request, 400)["message"]
     assert "compares numbers" in analyze(client, "traffic", {"filters": {"channel": {"lt": 1}}}, 400)["message"]
     for rules, cause in [({"hosts": {"gt": 1}}, "compares numbers"), ({"paths": {"gt": 1}}, "compares numbers"),
-                         ({"persons": {"seats": {"gte": 1, "lte": 5}}}, "cannot be a range")]:
+                         ({"persons": {"seats": {"gte": 1, "lte": 5}}}, "cannot be a range"),
+                         ({"persons": {"seats": {"gte": 5, "lte": 5}}}, "cannot be a range")]:
         assert cause in configure(client, exclude=rules).json["message"]
