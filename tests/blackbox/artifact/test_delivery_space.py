@@ -174,8 +174,10 @@ def remainders_after_refusal(site, project, mib, expected):
         refusals.update(note.read_text().split()[1:2] if note.exists() else [])
         return len(refusals) > 2
     wait_for(published_three_times)
-    # A new file makes the delivery process look at every merging project.
-    site.wait_delivered(site.upload(site.project(*merging("1KiB", "1KiB"), local=False), 0.01))
+    # A new file makes the delivery process look at every merging project. It is refused while a package
+    # is being built, whose bytes then count as both written and reserved.
+    probe = site.project(*merging("1KiB", "1KiB"), local=False)
+    site.wait_delivered(wait_for(lambda: site.upload(probe, 0.01)))
     return remainders(site)
 
 
