@@ -7,6 +7,7 @@ import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { ClickHouseError, ClickHouseLogLevel, createClient } from '@clickhouse/client'
 import { Proxy } from './proxy.mjs'
+import { HANG_MS } from './server.mjs'
 import { standalone } from './standalone.mjs'
 
 const log = { level: ClickHouseLogLevel.OFF }
@@ -18,7 +19,7 @@ function test(what, run) {
     const { url, secret } = world.engine
     const clients = []
     const client = (options = {}) => {
-      clients.push(createClient({ url, username: 'owner', password: secret, log, ...options }))
+      clients.push(createClient({ url, username: 'owner', password: secret, log, request_timeout: HANG_MS, ...options }))
       return clients.at(-1)
     }
     const table = `t_${what.replace(/\W+/g, '_')}`
