@@ -267,7 +267,7 @@ def test_a_pause_that_never_reached_the_log_is_undone(instance, proxy):
 
 @slow
 def test_a_takeover_during_a_receipt_merge(instance, proxy, make_server):
-    single, count = make_server("--engine", "off", name="a"), 70000
+    single, count = make_server("--engine", "off", name="a"), 270000  # a merge starts at RECEIPTS_RUN
     client = Client(single)
     assert single.stop() == 0
     edit_database(single, f"""
