@@ -95,7 +95,7 @@ def test_a_planned_move_keeps_everything_that_was_acknowledged(make_server, mini
         senders = [pool.submit(traffic.run, send) for send in traffic.ledger]
         try:
             traffic.wait_for_more()
-            wait_for(lambda: server.metric("tallyman_queue_events") < len(traffic.ledger[traffic.capture]) - 1)
+            wait_for(lambda: server.metric("tallyman_sink_delivered_total") > 0, "an event in the engine")
             remote.backup(server.data)  # the last scheduled one
             wait_for(lambda: any(server.data.glob("proofs/*.json")), "a file that only the destination has")
             traffic.wait_for_more()
