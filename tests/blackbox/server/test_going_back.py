@@ -466,8 +466,10 @@ def test_a_bucket_keeps_hourly_backups_and_the_last_one_before_a_replacement(ser
     today = int(time.time() * 1000) // DAY_MS * DAY_MS
     for number, (days, hours) in enumerate([(5, 1), (5, 1), (5, 1), (5, 2), (5, 3), (1, 1), (1, 1), (1, 2), (1, 3)], 1):
         set_start(remote, number, today - days * DAY_MS + hours * hour + number)
-    for _ in range(11):
+    remote.backup(server.data, "--verify-every", 0)  # only a full run reads the changed times
+    for _ in range(10):
         remote.backup(server.data)
+    assert [n for n in remote.numbers() if n < 10] == [2, 3, 5, 7, 8, 9]
     remote.backup(server.data, "--verify-every", 0)
     assert [n for n in remote.numbers() if n < 10] == [2, 3, 5, 7, 8, 9]
     remote.backup(server.data, "--verify-every", 0, "--keep-days", 4)
