@@ -4,6 +4,7 @@
 // the URL, chunked and compressed inserts, parameters, settings, X-ClickHouse-Query-Id and -Summary, and exceptions
 // with their code. It tries nothing again, so a lost reply is its caller's to repeat, which a table of events bears.
 import assert from 'node:assert/strict'
+import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { ClickHouseError, ClickHouseLogLevel, createClient } from '@clickhouse/client'
 import { Proxy } from './proxy.mjs'
@@ -68,26 +69,30 @@ test('insert options: asynchronous, with a deduplication token', async ({ client
   assert.deepEqual(await json(c, `SELECT s, n FROM ${table}`), [{ s: 'größe', n: null }])
 })
 
+// Compressing a row takes one iteration of the event loop that all tests share, so the rows are few and long.
+const STREAMED_ROWS = 200
+const longText = (n) => `${createHash('shake128', { outputLength: 2000 }).update(`${n}`).digest('hex')} ü`
+
 test('streams in, streams out', async ({ client, table }) => {
   const c = client({ compression: { request: true, response: true } })
   await c.command({ query: `CREATE TABLE ${table} (a UInt32, s String) ENGINE = MergeTree ORDER BY a` })
   const objects = Readable.from((function* objects() {
-    for (let i = 0; i < 20000; i++) yield { a: i, s: `row ${i} ü` }
+    for (let i = 0; i < STREAMED_ROWS; i++) yield { a: i, s: longText(i) }
   })())
   const put = await c.insert({ table, values: objects, format: 'JSONEachRow' })
-  assert.equal(put.summary.written_rows, '20000')
+  assert.equal(put.summary.written_rows, `${STREAMED_ROWS}`)
   let rows = 0
   let sum = 0
   const result = await c.query({ query: `SELECT a, s FROM ${table}`, format: 'JSONEachRow' })
   for await (const part of result.stream()) {
     for (const row of part) {
       const { a, s } = row.json()
-      assert.equal(s, `row ${a} ü`)
+      assert.equal(s, longText(a))
       rows++
       sum += a
     }
   }
-  assert.deepEqual([rows, sum], [20000, (19999 * 20000) / 2])
+  assert.deepEqual([rows, sum], [STREAMED_ROWS, ((STREAMED_ROWS - 1) * STREAMED_ROWS) / 2])
 })
 
 test('forms, parameters, settings, the id of a query', async ({ client }) => {
