@@ -29,6 +29,7 @@ static bool over_quota(struct sqlite3 *db)
     }
     return sqlite3_file_control(db, "main", SQLITE_FCNTL_JOURNAL_POINTER, &wal) == SQLITE_OK &&
            wal != NULL && wal->pMethods != NULL &&
+           wal->pMethods->xFileControl != NULL && /* a journal in memory has none */
            wal->pMethods->xFileControl(wal, SQLITE_FCNTL_LAST_ERRNO, &last) == SQLITE_OK &&
            last == EDQUOT;
 }
