@@ -61,13 +61,22 @@ def everyday_questions() -> dict[str, Report]:
 def comparable(result: object) -> str:
     """The last digits of a sum of floats depend on the order of its terms."""
     if isinstance(result, dict):
-        result = {name: value for name, value in result.items() if name not in ("delivery", "sql")}
+        result = {name: value for name, value in result.items() if name not in ("delivery", "sql", "made_at")}
     return json.dumps(json.loads(json.dumps(result), parse_float=lambda text: f"{float(text):.10g}"))
+
+
+def same_fields(ours: Any, theirs: Any) -> Any:
+    """`ours` without the fields that `theirs` lacks."""
+    if isinstance(ours, dict) and isinstance(theirs, dict):
+        return {field: same_fields(ours[field], theirs[field]) for field in theirs}
+    if isinstance(ours, list) and isinstance(theirs, list) and len(ours) == len(theirs):
+        return list(map(same_fields, ours, theirs))
+    return ours
 
 
 def check_equal(name: str, ours: dict[str, Any], theirs: dict[str, Any]) -> None:
     """`theirs` may come from an earlier build, which has fewer fields."""
-    if comparable({field: ours[field] for field in theirs}) != comparable(theirs):
+    if comparable(same_fields(ours, theirs)) != comparable(theirs):
         sys.exit(f"{name}: the results differ:\n{comparable(ours)}\n{comparable(theirs)}")
 
 
@@ -145,7 +154,7 @@ class Timings:
         began = time.monotonic()
         result = report(server)
         took = time.monotonic() - began
-        self.results.add(json.dumps({name: value for name, value in result.items() if name != "delivery"}))
+        self.results.add(json.dumps(result | {"delivery": None, "made_at": None}))
         return took
 
 

@@ -25,6 +25,7 @@ enum manage_query_format {
 };
 
 #define QUERY_PARAMETER_BYTES_MAX 15000u /* so that they fit into a URL to the engine */
+#define SHARED_SECONDS_MAX        30     /* for which viewers can get the same response */
 
 enum { REPORT_MANY_PARTS = 1, REPORT_NO_PAUSES = 2, REPORT_VARIANTS = 4 };
 

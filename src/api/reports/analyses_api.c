@@ -50,7 +50,8 @@ static int query_funnel(struct call *call, struct err *e)
                "$session_channel, $session_referrer, $session_campaign, $session_source and "      \
                "$session_medium are those of its session"),                                        \
     TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS, EXACT_FIELD,                   \
-    PERSON_FILTERS_FIELD, NAME_FIELD("person_breakdown", "Like breakdown, for a profile value")
+    PERSON_FILTERS_FIELD, NAME_FIELD("person_breakdown", "Like breakdown, for a profile value"),   \
+    MAX_AGE_FIELD
 #define LIST_INPUT_FIELDS                                                                          \
     FIELD(BOOL, "list_persons", "Instead of the report, list the persons behind one of its "       \
           "numbers", .optional = true),                                                            \

@@ -364,4 +364,5 @@ void analysis_put_statement(struct call *call)
         }
     }
     jw_end_array(call->out);
+    jw_time(call->out, "made_at", (int64_t)os_clock_real_ms());
 }

@@ -37,11 +37,16 @@ extern const char *const analysis_intervals[], *const analysis_ranges[];
 #define PERSON_FILTERS_FIELD                                                                       \
     FIELD(OBJECT, "person_filters", "Like filters, for values of the person's current profile",    \
           .optional = true)
+#define MAX_AGE_FIELD                                                                              \
+    FIELD(INT, "max_age_seconds", "For a viewer's key: share an identical report that is in "      \
+          "progress, or finished at most this long ago", .max = SHARED_SECONDS_MAX,                \
+          .optional = true)
 #define STATEMENT_FIELDS                                                                           \
     FIELD(TEXT, "sql", "A statement that gives this result from the events"), DELIVERY_FIELD,      \
     FIELD(NUMBER, "sample_share", "The share of persons that was read. Below 1, the counts are "   \
           "estimates, already scaled up; exact turns that off"),                                   \
-    FIELD(TEXTS, "exclusions", "Which of hosts, paths and persons the project leaves out")
+    FIELD(TEXTS, "exclusions", "Which of hosts, paths and persons the project leaves out"),              \
+    FIELD(TIME, "made_at", "When the report was finished")
 // clang-format on
 
 /* The operation's state. */

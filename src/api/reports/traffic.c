@@ -16,32 +16,33 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
 
 enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, CONDITION_COUNT };
 
-/* X(list, its filter, the SQL that the filter tests, where, help). Lists are added at the end. */
+/* X(list, its filter, the SQL that the filter tests, where, the fields of a row, help). Lists are
+ * added at the end. */
 // clang-format off
 #define BY_ORIGIN(what) "By the " what " of each session's first view"
 #define LISTS(X)                                                                                  \
-    X("pages", "page", "page", ON_PAGE, "By path, most visitors first")                           \
-    X("referrers", "referrer", "{{origin's owner}}", ON_ORIGIN,                                   \
+    X("pages", "page", "page", ON_PAGE, entry, "By path, most visitors first")                    \
+    X("referrers", "referrer", "{{origin's owner}}", ON_ORIGIN, rated,                            \
       BY_ORIGIN("referring host, or its owner's name,"))                                          \
-    X("sources", "source", "utm_source", ON_ORIGIN, BY_ORIGIN("utm_source"))                      \
-    X("mediums", "medium", "utm_medium", ON_ORIGIN, BY_ORIGIN("utm_medium"))                      \
-    X("campaigns", "campaign", "utm_campaign", ON_ORIGIN, BY_ORIGIN("utm_campaign"))              \
-    X("countries", "country", "country", ON_ORIGIN, BY_ORIGIN("$geoip_country_code"))             \
-    X("devices", "device", "device_type", ON_ORIGIN, BY_ORIGIN("$device_type"))                   \
-    X("browsers", "browser", "browser", ON_ORIGIN, BY_ORIGIN("$browser"))                         \
-    X("events", "event", "name", ON_EVENT, "Events other than views, by name")                    \
-    X("operating_systems", "os", "os", ON_ORIGIN, BY_ORIGIN("$os"))                               \
-    X("channels", "channel", "{{channel}}", ON_ORIGIN,                                            \
+    X("sources", "source", "utm_source", ON_ORIGIN, rated, BY_ORIGIN("utm_source"))               \
+    X("mediums", "medium", "utm_medium", ON_ORIGIN, rated, BY_ORIGIN("utm_medium"))               \
+    X("campaigns", "campaign", "utm_campaign", ON_ORIGIN, rated, BY_ORIGIN("utm_campaign"))       \
+    X("countries", "country", "country", ON_ORIGIN, rated, BY_ORIGIN("$geoip_country_code"))      \
+    X("devices", "device", "device_type", ON_ORIGIN, rated, BY_ORIGIN("$device_type"))            \
+    X("browsers", "browser", "browser", ON_ORIGIN, rated, BY_ORIGIN("$browser"))                  \
+    X("events", "event", "name", ON_EVENT, entry, "Events other than views, by name")             \
+    X("operating_systems", "os", "os", ON_ORIGIN, rated, BY_ORIGIN("$os"))                        \
+    X("channels", "channel", "{{channel}}", ON_ORIGIN, rated,                                     \
       BY_ORIGIN("channel (direct, search, social, email, paid, ai or other)"))                    \
-    X("hosts", "host", "site", ON_HOST, "By the host of each view")                               \
-    X("entry_pages", "entry_page", "entry_path", ON_ENDS, "By each session's first view")         \
-    X("exit_pages", "exit_page", "exit_path", ON_ENDS, "By each session's last view")
+    X("hosts", "host", "site", ON_HOST, entry, "By the host of each view")                        \
+    X("entry_pages", "entry_page", "entry_path", ON_ENDS, rated, "By each session's first view")  \
+    X("exit_pages", "exit_page", "exit_path", ON_ENDS, entry, "By each session's last view")
 // clang-format on
-#define FILTER_NAME(list, filter, ...)                     filter ", "
-#define FILTER_ROW(list, filter, subject, condition, help) {filter, subject, condition},
-#define SIZE_FIELD(list, ...)                              FIELD(INT, list, "Rows"),
-#define LIST_FIELD(list, filter, subject, condition, help) \
-    FIELD(OBJECTS, list, help, .members = entry),
+#define FILTER_NAME(list, filter, ...)                    filter ", "
+#define FILTER_ROW(list, filter, subject, condition, ...) {filter, subject, condition},
+#define SIZE_FIELD(list, ...)                             FIELD(INT, list, "Rows"),
+#define LIST_FIELD(list, filter, subject, condition, row, help) \
+    FIELD(OBJECTS, list, help, .members = (row)),
 
 static const struct traffic_filter {
     const char *name, *subject;
@@ -190,6 +191,17 @@ static bool next_row(struct json_iter *rows, const char *list, struct slice *row
 
 #define COUNT_COLUMNS "visitors", "amount", "session_count", "person_count", "event_count"
 #define RATE_COLUMNS  "bounce_rate", "session_seconds"
+#define ENTRY_COLUMNS "value", "visitors", "amount"
+
+static bool has_rates(const struct field *list)
+{
+    const struct field *member = list->members;
+
+    while (member->name != NULL && strcmp(member->name, "bounce_rate") != 0) {
+        member++;
+    }
+    return member->name != NULL;
+}
 
 static void put_list(struct buf *out, const struct field *field, struct json_iter rows,
                      const char *list, const char *const *columns)
@@ -260,7 +272,9 @@ static int send_traffic(struct call *call, struct err *e)
         struct slice row;
 
         if (field->type == FIELD_OBJECTS) {
-            put_list(call->out, field, rows, field->name, COLUMNS("value", "visitors", "amount"));
+            put_list(call->out, field, rows, field->name,
+                     has_rates(field) ? COLUMNS(ENTRY_COLUMNS, RATE_COLUMNS)
+                                      : COLUMNS(ENTRY_COLUMNS));
         } else if (next_row(&rows, field->name, &row)) {
             jw_object(call->out, field->name);
             const struct field *series = analysis_put_columns(
@@ -293,6 +307,10 @@ static int send_traffic(struct call *call, struct err *e)
     FIELD(NUMBER, "bounce_rate", "The share of sessions with one view, no click and under ten "  \
           "seconds, from 0 to 1", .nullable = true),                                             \
     FIELD(NUMBER, "session_seconds", "The mean length of a session", .nullable = true)
+#define ENTRY_FIELDS                                                             \
+    FIELD(TEXT, "value", "Can be passed as a filter, also if it was shortened"), \
+    FIELD(INT, "visitors", "Persons"),                                           \
+    FIELD(INT, "count", "Views, events, or for entry and exit pages sessions")
 
 static const struct field point[] = {
     FIELD(TEXT, "start", "The interval's first day, or for an hour its local time"), COUNT_FIELDS,
@@ -302,10 +320,8 @@ static const struct field period[] = {
     FIELD(TEXT, "until", "While the period is running, the one before is counted only up to this "
           "local time", .nullable = true), COUNT_FIELDS,
     FIELD(OBJECTS, "series", "Every interval", .members = point), RATE_FIELDS, {0}};
-static const struct field entry[] = {
-    FIELD(TEXT, "value", "Can be passed as a filter, also if it was shortened"),
-    FIELD(INT, "visitors", "Persons"),
-    FIELD(INT, "count", "Views, events, or for entry and exit pages sessions"), {0}};
+static const struct field entry[] = {ENTRY_FIELDS, {0}};
+static const struct field rated[] = {ENTRY_FIELDS, RATE_FIELDS, {0}};
 static const struct field sizes[] = {LISTS(SIZE_FIELD) {0}};
 
 const struct operation traffic_operations[] = {
@@ -317,7 +333,8 @@ const struct operation traffic_operations[] = {
      .input = FIELDS(PERIOD_FIELDS, INTERVAL_FIELD,
                      FIELD(OBJECT, "filters", "Any of " LISTS(FILTER_NAME) "as listed: "
                            "{\"country\":\"DE\"}. " FILTER_FORMS, .optional = true),
-                     TOP_FIELD("Maximum rows of each list"), EXACT_FIELD, PERSON_FILTERS_FIELD),
+                     TOP_FIELD("Maximum rows of each list"), EXACT_FIELD, PERSON_FILTERS_FIELD,
+                     MAX_AGE_FIELD),
      .output = FIELDS(FIELD(OBJECT, "current", "The period", .members = period),
                       FIELD(OBJECT, "previous", "As many days before it, or the same part of the "
                             "months before", .members = period),

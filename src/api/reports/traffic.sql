@@ -18,7 +18,8 @@
 --                        pages        /                        0     1 view; /pricing likewise
 --                        events       signup                   0     1 event
 --                      A slot numbers the intervals from 1, and is 0 for a kind that has none. A group keeps its
---                      `people` as an array, because visitors cannot be added up.
+--                      `people` as an array, because visitors cannot be added up. A visit has one entry each in
+--                      visits, origins and entry_pages, so `entry_count` is the divisor of their rates.
 --   listed             Each group is repeated for every row that it counts in: `origins` for nine lists, and a group
 --                      with a slot for its period's total, its interval and its host.
 --   the result         A row for each list and value: list = 'referrers', value = 'Google', visitors = 1, amount = 2.
@@ -85,7 +86,7 @@ counted AS (
   UNION ALL
   -- Every interval has a row, also without events.
   SELECT is_current, 'parts' AS kind, '' AS name, slot, 0 AS by_person, [] AS people,
-    0 AS amounts, 0 AS sizes, 0 AS bounces, 0 AS seconds, [] AS live
+    0 AS amounts, 0 AS sizes, 0 AS entry_count, 0 AS bounces, 0 AS seconds, [] AS live
   FROM (SELECT arrayJoin([0, 1]) AS is_current)
   ARRAY JOIN range(1, if(is_current, interval_of(until - 1, first_day), interval_of(earlier_until - 1, earlier_day)) + 2)
     AS slot),
@@ -97,7 +98,8 @@ listed AS (
     CAST(origins, 'Array(String)') AS fields,
     fields[1] AS origin, fields[2] AS utm_source, fields[3] AS utm_medium
   SELECT row.1 AS list, row.2 AS item, row.3 AS k, kind = 'visits' AS of_visits,
-    is_current, by_person, people, amounts, sizes, bounces, seconds, live
+    kind IN ('visits', 'origins', 'entry_pages') AS has_rates,
+    is_current, by_person, people, amounts, sizes, entry_count, bounces, seconds, live
   FROM counted
   ARRAY JOIN multiIf(
     slot > 0, [(period, '', 0), (period, '', slot), ('hosts', name, 0)],
@@ -117,11 +119,11 @@ SELECT list,
   arrayUniq(groupArrayArrayIf(people, amounts > 0 AND NOT of_visits AND (list, item) != ('events', '$groupidentify')))
     * share AS visitors,
   sumIf(amounts, NOT of_visits) * share AS amount,
-  (sumIf(amounts, of_visits) AS visits) * share AS session_count,
+  sumIf(amounts, of_visits) * share AS session_count,
   arrayUniq(groupArrayArrayIf(people, by_person AND item = '')) * share AS person_count,
   sumIf(sizes, item = '') * share AS event_count,
-  round(sumIf(bounces, of_visits) / nullIf(visits, 0), 4) AS bounce_rate,
-  round(sumIf(seconds, of_visits) / nullIf(visits, 0), 2) AS session_seconds,
+  round(sumIf(bounces, has_rates) / (nullIf(sumIf(entry_count, has_rates), 0) AS visits), 4) AS bounce_rate,
+  round(sumIf(seconds, has_rates) / visits, 2) AS session_seconds,
   if(running, arrayUniq(groupArrayArrayIf(live, of_visits)) * share, NULL) AS live_visitors,
   if(list = 'previous', earlier_day, first_day) AS first_date,
   if(list = 'previous', earlier_last_day, last_day) AS last_date,
@@ -171,7 +173,7 @@ filtered_sessions AS (
 WITH length(own_parts) + 4 + length(seen) + length(sent) AS entries
 SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, by_person,
   groupArrayIf(who, is_somebody) AS people,
-  sum(amount) AS amounts, sum(size) AS sizes, sum(bounced) AS bounces, sum(duration) AS seconds,
+  sum(amount) AS amounts, sum(size) AS sizes, count() AS entry_count, sum(bounced) AS bounces, sum(duration) AS seconds,
   groupArrayIf(who, is_live) AS live
 FROM {{sessions to count}}
 ARRAY JOIN
@@ -189,7 +191,8 @@ GROUP BY is_current, kind_number, cityHash64(entry_name), slot, by_person, amoun
 -- Only errors can stand for nobody, so visits need no test for that.
 -- name: counts of many parts
 SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, 0 AS by_person, groupArray(who) AS people,
-  sum(amount) AS amounts, 0 AS sizes, sum(bounced) AS bounces, sum(duration) AS seconds, groupArrayIf(who, is_live) AS live
+  sum(amount) AS amounts, 0 AS sizes, count() AS entry_count, sum(bounced) AS bounces, sum(duration) AS seconds,
+  groupArrayIf(who, is_live) AS live
 FROM all_sessions
 ARRAY JOIN [2, 3, 4, 5] AS kind_number, ['', first_origins, entry_path, exit_path] AS entry_name,
   [first_slot, 0, 0, 0] AS slot, [1, views, 1, 1] AS amount
@@ -198,13 +201,14 @@ GROUP BY is_current, kind_number, cityHash64(entry_name), slot
 UNION ALL
 SELECT recent AS is_current, 'parts' AS kind, site AS name, interval_of(began, if(recent, first_day, earlier_day)) + 1 AS slot,
   by_person, groupUniqArrayIf(person, NOT nobody) AS people, sumIf(part_size, viewed) AS amounts,
-  sum(part_size) AS sizes, 0 AS bounces, 0 AS seconds, [] AS live
+  sum(part_size) AS sizes, 0 AS entry_count, 0 AS bounces, 0 AS seconds, [] AS live
 FROM tracked
 WHERE device_type != '$crawler' AND {{profile is kept}}
 GROUP BY recent, site, slot, by_person, viewed
 UNION ALL
 SELECT 1 AS is_current, if(viewed, 'pages', 'events') AS kind, name, 0 AS slot, 0 AS by_person,
-  groupArrayIf(person, NOT nobody) AS people, count() AS amounts, 0 AS sizes, 0 AS bounces, 0 AS seconds, [] AS live
+  groupArrayIf(person, NOT nobody) AS people, count() AS amounts, 0 AS sizes, 0 AS entry_count, 0 AS bounces, 0 AS seconds,
+  [] AS live
 FROM (
   SELECT person, nobody, viewed, if(viewed, pages, names) AS items FROM tracked
   WHERE recent AND device_type != '$crawler' AND {{profile is kept}})

@@ -175,7 +175,7 @@ def compare(sites, requests):
         rows = [row | {"corrected_at": None} for row in response.json.get("data", [])]
         # Only the embedded engine can take a zone's rules from the system's file.
         sql = response.json.get("sql", "").replace("'file:", "'")
-        return response.json | {"data": rows, "sql": sql, "delivery": None, "statistics": None}
+        return response.json | {"data": rows, "sql": sql, "delivery": None, "statistics": None, "made_at": None}
 
     answers = [(request, *(answer(site, *request) for site in sites)) for request in requests]
     differences = [f"{request}\n{first_difference(str(ours), str(theirs))}" for request, ours, theirs in answers

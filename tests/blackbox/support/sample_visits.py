@@ -269,6 +269,11 @@ def mean(numbers, places):
     return approx(statistics.fmean(numbers), abs=0.51 / 10**places) if numbers else None
 
 
+def rates(visits):
+    return {"bounce_rate": mean([visit.bounced for visit in visits], 4),
+            "session_seconds": mean([visit.seconds for visit in visits], 2)}
+
+
 def traffic_of(period, events, filters):
     """Returns the period's figures, its visits, and all its events."""
     journeys, visits, events = journeys_of(period.select(events)), [], []
@@ -283,9 +288,7 @@ def traffic_of(period, events, filters):
 
     def counts(views, visits, everything):
         return {"visitors": people(views), "views": len(views), "sessions": len(visits),
-                "persons": people(everything), "events": len(everything),
-                "bounce_rate": mean([visit.bounced for visit in visits], 4),
-                "session_seconds": mean([visit.seconds for visit in visits], 2)}
+                "persons": people(everything), "events": len(everything), **rates(visits)}
 
     by_start = [grouped(views, lambda view: period.start(view.time)),
                 grouped(visits, lambda visit: period.start(visit.views[0].time)),
@@ -301,13 +304,23 @@ def traffic(events, request):
                 for value, group in grouped(items, key).items() if value]
         return sorted(rows, key=lambda row: (-row["visitors"], -row["count"], row["value"]))[:request.get("limit", 10)]
 
+    def with_rates(rows, key):
+        groups = grouped(visits, key)
+        return [row | rates(groups[row["value"]]) for row in rows]
+
+    def by_origin(name):
+        return with_rates(top(views, lambda view: view.origin[name]), lambda visit: visit.views[0].origin[name])
+
+    def entry_page(visit):
+        return visit.ends["entry_page"]
+
     current, visits, everything = traffic_of(Period(request), events, request.get("filters", {}))
     views = [view for visit in visits for view in visit.views]
     return {"current": current, "previous": traffic_of(Period(request, True), events, request.get("filters", {}))[0],
             "pages": top(views, lambda view: view.page), "hosts": top(views, lambda view: view.host),
-            "entry_pages": top(visits, lambda visit: visit.ends["entry_page"]),
+            "entry_pages": with_rates(top(visits, entry_page), entry_page),
             "exit_pages": top(visits, lambda visit: visit.ends["exit_page"]),
-            **{plural: top(views, lambda view, name=name: view.origin[name]) for name, plural in ORIGINS.items()},
+            **{plural: by_origin(name) for name, plural in ORIGINS.items()},
             "events": top([event for event in everything if event.name not in VIEWS], lambda event: event.name)}
 
 

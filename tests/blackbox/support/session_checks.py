@@ -4,6 +4,7 @@ from waiting import QUERY_SECONDS
 STORED = "tallyman.sessions_v1"
 LISTS = ("pages", "referrers", "sources", "mediums", "campaigns", "countries", "devices", "browsers", "events",
          "operating_systems", "channels", "hosts", "entry_pages", "exit_pages")
+LISTS_WITH_RATES = set(LISTS) - {"pages", "events", "hosts", "exit_pages"}
 RATES = ("bounce_rate", "session_seconds")
 
 
@@ -32,7 +33,8 @@ def check_against_events(client, period, filters=None, event="$pageview"):
     traffic, rows = both("traffic", filters=filters or {})
     for name in LISTS:
         assert [tuple(row.values()) for row in traffic[name]] == [
-            (row["value"], row["visitors"], row["amount"]) for row in rows if row["list"] == name]
+            tuple(row[key] for key in ("value", "visitors", "amount", *RATES * (name in LISTS_WITH_RATES)))
+            for row in rows if row["list"] == name]
     for name in ("current", "previous"):
         assert [[point[key] for key in ("visitors", "views", "sessions", "persons", "events", *RATES)]
                 for point in (traffic[name], *traffic[name]["series"])] == [
