@@ -39,7 +39,8 @@ services:
             transport http {
               dial_timeout 2s
               response_header_timeout 2s
-              keepalive 60s
+              keepalive 400ms
+              keepalive_idle_conns_per_host 32
             }
           }
           # Caddy can retry only a body that it has read: here, a POST under 1 MB.
@@ -54,8 +55,9 @@ services:
             # A client must not name its own address.
             header_up -Forwarded
             transport http {
-              # Shorter than Tallyman's idle_timeout_ms.
-              keepalive 60s
+              # Reuse connections, and close idle ones before a stopping Tallyman does.
+              keepalive 400ms
+              keepalive_idle_conns_per_host 256
             }
           }
         }

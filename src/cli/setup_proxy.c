@@ -1,15 +1,18 @@
-/* docs/operations/production.md and examples/nginx.conf show this output; a test compares them. */
+/* examples/caddy.conf, examples/nginx.conf and compose.yaml show this output; tests check them. */
 #include "cli/setup_proxy.h"
 
 #include <stdio.h>
 
 #include "base/text.h"
+#include "cli/setup_pool.h"
 #include "os/os.h"
 #include "term/args.h"
 
 #define ALPHANUMERIC "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 #define HOST_BYTES   ALPHANUMERIC ".-"
 #define PATH_BYTES   ALPHANUMERIC "./_+@-" /* these need no quoting in either proxy */
+
+#define SCRIPTS_POOL_DIVISOR 8 /* Caddy has a second pool for scripts */
 
 int setup_site_parse(struct setup_site *site, const char *url, struct err *e)
 {
@@ -122,6 +125,18 @@ static int check_other_sites(const struct setup_section *s, const char *host, bo
     return 0;
 }
 
+/* Ends a reverse_proxy directive, from within its transport. */
+static void put_caddy_pool(struct buf *out, unsigned size)
+{
+    if (size == 0) {
+        buf_put_cstr(out, "\t\t\tkeepalive off\n");
+    } else {
+        buf_printf(out, "\t\t\tkeepalive %ums\n\t\t\tkeepalive_idle_conns_per_host %u\n",
+                   SETUP_POOL_IDLE_MS, size);
+    }
+    buf_put_cstr(out, "\t\t}\n\t}\n");
+}
+
 int setup_plan_caddy(struct setup_section *section, const struct setup_site *site, struct err *e)
 {
     int r = setup_section_read(section, e);
@@ -141,10 +156,10 @@ int setup_plan_caddy(struct setup_section *section, const struct setup_site *sit
                "\t\theader_up -Forwarded\n"
                "\t\ttransport http {\n"
                "\t\t\tdial_timeout 2s\n"
-               "\t\t\tresponse_header_timeout 2s\n"
-               "\t\t\tkeepalive 60s\n"
-               "\t\t}\n"
-               "\t}\n"
+               "\t\t\tresponse_header_timeout 2s\n",
+               site->upstream);
+    put_caddy_pool(&section->wanted, site->pool_size / SCRIPTS_POOL_DIVISOR);
+    buf_printf(&section->wanted,
                "\t# Caddy can retry only a body that it has read: here, a POST under 1 MB.\n"
                "\t@small {\n"
                "\t\tmethod POST\n"
@@ -157,19 +172,39 @@ int setup_plan_caddy(struct setup_section *section, const struct setup_site *sit
                "\t\t# A client must not name its own address.\n"
                "\t\theader_up -Forwarded\n"
                "\t\ttransport http {\n"
-               "\t\t\t# Shorter than Tallyman's idle_timeout_ms.\n"
-               "\t\t\tkeepalive 60s\n"
-               "\t\t}\n"
-               "\t}\n"
-               "}\n",
-               site->upstream, site->upstream);
+               "\t\t\t# Reuse connections, and close idle ones before a stopping Tallyman does.\n",
+               site->upstream);
+    put_caddy_pool(&section->wanted, site->pool_size);
+    buf_put_cstr(&section->wanted, "}\n");
     return r;
+}
+
+static void put_nginx_upstream(struct setup_section *section, const struct setup_site *site,
+                               const char *name)
+{
+    struct buf *out = &section->wanted;
+    unsigned workers = setup_nginx_workers(section->path);
+
+    buf_printf(out, "upstream %s {\n    server %s;\n", name, site->upstream);
+    if (site->pool_size < workers) {
+        buf_put_cstr(out, "    # connections_max or idle_timeout_ms is too low for keepalive.\n");
+    } else {
+        buf_printf(out,
+                   "    # A quarter of connections_max, divided by worker_processes (%u).\n"
+                   "    keepalive %u;\n"
+                   "    # Close idle connections before a stopping Tallyman does.\n"
+                   "    keepalive_timeout %ums;\n",
+                   workers, site->pool_size / workers, SETUP_POOL_IDLE_MS);
+    }
+    buf_put_cstr(out, "}\n\n");
 }
 
 int setup_plan_nginx(struct setup_section *section, const struct setup_site *site, struct err *e)
 {
-    char certbot[2][SETUP_HOST_SIZE + 40];
+    char certbot[2][SETUP_HOST_SIZE + 40], upstream[SETUP_HOST_SIZE + 20];
 
+    /* All sites of one nginx share the names of upstreams. */
+    (void)snprintf(upstream, sizeof upstream, "tallyman_%s_%u", site->host, site->port);
     (void)snprintf(certbot[0], sizeof certbot[0], "/etc/letsencrypt/live/%s/fullchain.pem",
                    site->host);
     (void)snprintf(certbot[1], sizeof certbot[1], "/etc/letsencrypt/live/%s/privkey.pem",
@@ -180,6 +215,7 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
 
     r = r != 0 ? r : check_other_sites(section, site->host, false, e);
     r = r != 0 ? r : check_certificate(certificate, key, e);
+    put_nginx_upstream(section, site, upstream);
     buf_printf(
         &section->wanted,
         "server {\n"
@@ -213,6 +249,6 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
         "        }\n"
         "    }\n"
         "}\n",
-        site->port, site->port, site->host, certificate, key, site->upstream, site->upstream);
+        site->port, site->port, site->host, certificate, key, upstream, upstream);
     return r;
 }

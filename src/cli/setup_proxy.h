@@ -11,6 +11,7 @@ struct setup_site {
     char host[SETUP_HOST_SIZE];
     unsigned port;
     const char *upstream;
+    unsigned pool_size;            /* see setup_pool_size */
     const char *certificate, *key; /* both NULL: the proxy's default */
 };
 

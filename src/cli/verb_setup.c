@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "cli/setup_pool.h"
 #include "cli/setup_proxy.h"
 #include "cli/verbs.h"
 #include "config/setup_settings.h"
@@ -130,6 +131,7 @@ static int run(struct setup *s, struct err *e)
     int r = setup_settings_plan(&s->settings, s->settings_path, s->site.url, e);
 
     s->site.upstream = s->settings.upstream;
+    s->site.pool_size = setup_pool_size(&s->settings.file);
     r = r != 0 || !has_proxy ? r : s->proxy->plan(&s->proxy_file, &s->site, e);
     r = r != 0 || s->dry_run ? r : check_targets(s, e);
     if (r != 0) {

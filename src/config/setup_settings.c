@@ -146,12 +146,19 @@ static int plan_section(struct setup_settings *s, const char *url, struct err *e
     return r;
 }
 
+static int set_default(struct config *c, enum config_key key, struct err *e)
+{
+    return config_set(c, key, slice_cstr(config_rows[key].fallback), CONFIG_FROM_DEFAULT, e);
+}
+
 int setup_settings_plan(struct setup_settings *s, const char *path, const char *public_url,
                         struct err *e)
 {
     *s = (struct setup_settings){.section = {.path = path, .comment = "  //"}};
     int r = setup_section_read(&s->section, e);
 
+    r = r != 0 ? r : set_default(&s->file, CONFIG_CONNECTIONS_MAX, e);
+    r = r != 0 ? r : set_default(&s->file, CONFIG_IDLE_TIMEOUT_MS, e);
     r = r != 0 ? r : config_read_file(&s->file, path, e);
     if (r == 0 && s->file.proxy_authenticates) {
         r = err_set(e, ERR_REFUSED,

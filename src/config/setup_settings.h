@@ -8,7 +8,7 @@
 
 struct setup_settings {
     struct setup_section section;
-    struct config file; /* only the keys that the file sets */
+    struct config file; /* only the keys that the file sets, and the limits on connections */
     char upstream[80];  /* ADDRESS:PORT for the proxy */
     char token_path[OS_PATH_BYTES];
     bool token_missing;

@@ -104,6 +104,14 @@ static uint64_t count_listed(const char *list)
     return cores;
 }
 
+uint64_t machine_online_cores(const char *root)
+{
+    char text[TEXT_BYTES];
+
+    read_text(root, "sys/devices/system/cpu/online", text);
+    return count_listed(text);
+}
+
 struct machine machine_measure(const char *root)
 {
     struct machine m = {0};
@@ -112,8 +120,7 @@ struct machine machine_measure(const char *root)
 
     read_text(root, "proc/meminfo", text);
     m.memory_bytes = number_at(after(text, "MemTotal:")) * 1024;
-    read_text(root, "sys/devices/system/cpu/online", text);
-    m.cores = count_listed(text);
+    m.cores = machine_online_cores(root);
     read_text(root, "proc/self/status", text);
     lower(&m.cores, count_listed(after(text, "Cpus_allowed_list:\t")));
     read_text(root, "proc/self/cgroup", text);

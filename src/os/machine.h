@@ -12,6 +12,8 @@ struct machine {
 /* The least of the hardware, the CPU affinity and the limits of the process's cgroups (v1 and v2)
  * and their ancestors. A value that cannot be read is 0. `root` is "" outside of tests. */
 struct machine machine_measure(const char *root);
+/* The hardware alone. */
+uint64_t machine_online_cores(const char *root);
 
 /* The memory that this process has allocated and used, in RAM or in swap. Mapped files do not
  * count. 0 if it cannot be read. */

@@ -95,7 +95,7 @@ def test_an_optional_token_file_applies_if_it_exists(make_server, workdir, token
                          ids=["manual", "socket", "bare"])
 def test_nginx_does_not_expose_a_server_without_a_token(make_server, block, flags, unix):
     server = make_server(*flags)
-    with Nginx(server, block, f"http://unix:{server.socket_path}:" if unix else None) as proxy:
+    with Nginx(server, block, f"unix:{server.socket_path}" if unix else None) as proxy:
         assert statuses(proxy, {"Host": "localhost"}) == {401}
         assert proxy.request("GET", "/api/v1/projects").status == 401
         assert proxy.request("GET", "/healthz").status == 200

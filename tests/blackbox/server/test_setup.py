@@ -61,17 +61,22 @@ def block(kind):
     return re.search(f"```{kind}\n(.*?)```", PAGE, re.S)[1]
 
 
+def example(name):
+    """Without the comment at its top."""
+    return re.sub(r"\A(#.*\n)+", "", (ROOT / "examples" / name).read_text())
+
+
 def test_setup_adds_to_both_files_and_can_run_again(files):
     files.proxy.write_text(OTHER_SITE)
     original, before = files.settings.read_text(), files.snapshot()
-    assert block("caddyfile") in files.setup("--dry-run") and files.snapshot() == before
+    assert example("caddy.conf") in files.setup("--dry-run") and files.snapshot() == before
 
     files.setup(url="HTTPS://Tally.Example:443/")
     assert files.effective().items() >= {"public_url": URL, "issuer": URL, "trusted_proxies": "127.0.0.1",
                                          "token_file": str(files.token)}.items()
     assert re.fullmatch(r"[0-9a-f]{64}\n", files.token.read_text()) and files.token.stat().st_mode & 0o777 == 0o600
     assert block("json").replace("/var/lib/tallyman-keys", str(files.folder)) in files.settings.read_text()
-    assert block("caddyfile") in files.proxy.read_text()
+    assert example("caddy.conf") in files.proxy.read_text()
 
     first = files.snapshot()
     assert files.setup().count("is up to date") == 2 and files.snapshot() == first
@@ -81,15 +86,16 @@ def test_setup_adds_to_both_files_and_can_run_again(files):
     assert (without_section(files.settings), without_section(files.proxy)) == (original, OTHER_SITE + "\n")
 
 
-def test_the_manual_shows_the_nginx_block_that_setup_writes(files):
+def test_the_example_is_the_nginx_site_that_setup_writes(files):
     assert "/etc/letsencrypt/live/tally.example/fullchain.pem: No such file" in files.refused("--proxy", "nginx")
     files.certificate.touch()
     files.key.touch()
+    (files.folder.parent / "nginx.conf").write_text("worker_processes 2;\n")
     files.setup("--proxy", "nginx", *files.own_certificate)
     written = files.proxy.read_text()
     for path, name in ((files.certificate, "fullchain"), (files.key, "privkey")):
         written = written.replace(str(path), f"/etc/letsencrypt/live/tally.example/{name}.pem")
-    assert block("nginx") in written and block("nginx") in (ROOT / "examples/nginx.conf").read_text()
+    assert example("nginx.conf") in written
 
 
 @pytest.mark.parametrize("content", [
@@ -288,7 +294,7 @@ def test_caddy_retries_an_event_until_the_server_is_back(deployment, files, vers
 
 
 def test_the_compose_file_has_the_site_that_setup_writes():
-    site = block("caddyfile").replace("$", "$$").replace("tally.example", "${TALLYMAN_HOST}")
+    site = example("caddy.conf").replace("$", "$$").replace("tally.example", "${TALLYMAN_HOST}")
     compose = (ROOT / "compose.yaml").read_text().replace("tallyman:8080", "127.0.0.1:8080")
     assert " ".join(site.split()) in " ".join(compose.split())
 

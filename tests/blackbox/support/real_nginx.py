@@ -5,24 +5,26 @@ import re
 import socket
 import subprocess
 
-from conftest import Answer, free_port
+from conftest import ROOT, Answer, free_port
 from waiting import HANG_SECONDS, wait_for
+
+EXAMPLE_UPSTREAM = re.search(r"^upstream .*?^}\n", (ROOT / "examples/nginx.conf").read_text(), re.M | re.S)[0]
 
 
 class Nginx:
-    """`location` holds the directives of the server block. Its http://127.0.0.1:8080 stands for the server."""
+    """`location` holds the directives of the server block. It names the example's upstream, or 127.0.0.1:8080."""
 
     def __init__(self, server, location, upstream=None):
         self.host, self.port = "127.0.0.1", free_port()
         self.folder = server.data.parent / f"nginx-{self.port}"
         self.folder.mkdir()
-        location, count = re.subn(r"http://127\.0\.0\.1:8080\b", upstream or server.url, location)
-        assert count >= 1
+        site = f"{EXAMPLE_UPSTREAM}server {{\nlisten {self.host}:{self.port};\n{location}}}\n"
+        site = re.sub(r"127\.0\.0\.1:8080\b", upstream or server.url.removeprefix("http://"), site)
         temp = "".join(f"{name}_temp_path {self.folder}/{name};\n"
                        for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         (self.folder / "conf").write_text(
             f"daemon off; master_process off; pid {self.folder}/pid; error_log stderr notice;\nevents {{}}\n"
-            f"http {{\naccess_log off;\n{temp}server {{\nlisten {self.host}:{self.port};\n{location}}}\n}}\n")
+            f"http {{\naccess_log off;\n{temp}{site}}}\n")
 
     def __enter__(self):
         with open(self.folder / "log", "wb") as log:
