@@ -94,7 +94,7 @@ static bool ends_scalar(char c)
 static const char *skip_value(const char *at, const char *end)
 {
     struct slice rest = {.ptr = at, .len = (size_t)(end - at)};
-    switch (json_type_of(rest)) {
+    switch (at < end && *at == '"' ? JSON_STRING : json_type_of(rest)) {
     case JSON_OBJECT:
     case JSON_ARRAY:
         return skip_container(at, end, NULL);
@@ -171,7 +171,7 @@ static bool advance(struct json_iter *it)
     return it->at != it->end || stop(it, true);
 }
 
-bool json_next_element(struct json_iter *it, struct slice *value)
+SCAN_INLINE_CALLS bool json_next_element(struct json_iter *it, struct slice *value)
 {
     if (it->bad || it->ended || !advance(it)) {
         return false;
@@ -186,7 +186,8 @@ bool json_next_element(struct json_iter *it, struct slice *value)
     return true;
 }
 
-bool json_next_member(struct json_iter *it, struct slice *name, struct slice *value)
+SCAN_INLINE_CALLS bool json_next_member(struct json_iter *it, struct slice *name,
+                                        struct slice *value)
 {
     if (it->bad || it->ended || !advance(it)) {
         return false;
@@ -248,13 +249,49 @@ void json_leave(struct json_iter *it, const struct json_iter *object)
     it->first = false;
 }
 
-bool json_member(struct slice object, struct slice name, struct slice *value)
+/* Whether a name, in text that reaches to `end`, is its own unescaped form. */
+static bool is_plain(struct slice name, const char *end)
+{
+    return scan_plain(name.ptr, end) == name.ptr + name.len;
+}
+
+/* A hash of the length and the last byte, in which names with a common prefix differ. */
+static uint8_t name_hash(struct slice name)
+{
+    return name.len == 0 ? 0 : (uint8_t)(name.len * 29 + (uint8_t)name.ptr[name.len - 1]);
+}
+
+SCAN_INLINE_CALLS void json_find_members(struct json_iter *it, const struct slice *names,
+                                         size_t count, struct slice *values)
+{
+    uint8_t first[UINT8_MAX + 1]; /* by hash: the index of the first name that has it */
+    struct json_iter own = *it;   /* can stay in registers */
+
+    ensure(count <= UINT8_MAX);
+    memset(first, UINT8_MAX, sizeof first);
+    for (size_t i = count; i-- > 0;) {
+        first[name_hash(names[i])] = (uint8_t)i;
+    }
+    for (struct slice name, value; json_next_member(&own, &name, &value);) {
+        bool plain = is_plain(name, own.end);
+
+        for (size_t i = plain ? first[name_hash(name)] : 0; i < count; i++) {
+            if (plain ? slice_eq(name, names[i]) : json_string_is(name, names[i])) {
+                values[i] = value;
+                break;
+            }
+        }
+    }
+    *it = own;
+}
+
+SCAN_INLINE_CALLS bool json_member(struct slice object, struct slice name, struct slice *value)
 {
     struct json_iter it = json_iter_object(object);
     struct slice found;
     struct slice v;
     while (json_next_member(&it, &found, &v)) {
-        if (json_string_is(found, name)) {
+        if (is_plain(found, it.end) ? slice_eq(found, name) : json_string_is(found, name)) {
             *value = v;
             return true;
         }

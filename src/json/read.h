@@ -53,6 +53,10 @@ void json_leave(struct json_iter *it, const struct json_iter *object);
 
 /* Looks a member up by its unescaped ASCII name; false when absent. First match wins. */
 bool json_member(struct slice object, struct slice name, struct slice *value);
+/* Reads all remaining members, and sets values[i] for each unescaped name that equals names[i]. The
+ * last match wins, and the other values stay as they are. At most 255 distinct names. */
+void json_find_members(struct json_iter *it, const struct slice *names, size_t count,
+                       struct slice *values);
 
 /* The text between the quotes of a string value, still escaped; false when v is no string. */
 bool json_string_raw(struct slice v, struct slice *inner);

@@ -17,6 +17,9 @@
 #define SCAN_BLOCK 16
 #endif
 
+/* For a function that runs for each member of each event, where calls cost as much as the work. */
+#define SCAN_INLINE_CALLS __attribute__((flatten))
+
 /* A byte that ends a plain run inside a string: quote, backslash, control, or not ASCII. */
 static inline bool scan_is_special(unsigned char c)
 {

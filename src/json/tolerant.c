@@ -234,7 +234,8 @@ static const char *check_document(struct check *c, const char *at)
     return at;
 }
 
-static int check_text(struct slice text, bool non_finite, struct slice *value, struct err *e)
+SCAN_INLINE_CALLS static int check_text(struct slice text, bool non_finite, struct slice *value,
+                                        struct err *e)
 {
     static const char nothing[1];
     const char *start = text.len == 0 ? nothing : text.ptr;

@@ -99,13 +99,10 @@ static bool find_usual(struct slice properties, struct slice values[USUAL_COUNT]
     static const struct slice keys[USUAL_COUNT] = {USUAL_PROPERTIES(X)};
 #undef X
     struct json_iter it = json_iter_object(properties);
-    for (struct slice name, value; json_next_member(&it, &name, &value);) {
-        bool escaped = memchr(name.ptr, '\\', name.len) != NULL;
-        for (size_t i = 0; i < USUAL_COUNT; i++) {
-            if (escaped ? json_string_is(name, keys[i]) : slice_eq(name, keys[i])) {
-                values[i] = value;
-                it.bad |= !is_simple(value);
-            }
+    json_find_members(&it, keys, USUAL_COUNT, values);
+    for (size_t i = 0; i < USUAL_COUNT; i++) {
+        if (values[i].len != 0 && !is_simple(values[i])) {
+            return false;
         }
     }
     return !it.bad;

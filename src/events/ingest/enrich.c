@@ -67,16 +67,7 @@ static void find_values(struct slice object, const struct slice *names, size_t c
     struct json_iter it = json_iter_object(is_object(object) ? object : SLICE("{}"));
 
     memset(values, 0, count * sizeof *values);
-    for (struct slice name, value; json_next_member(&it, &name, &value);) {
-        bool escaped = memchr(name.ptr, '\\', name.len) != NULL;
-
-        for (size_t i = 0; i < count; i++) {
-            if (escaped ? json_string_is(name, names[i]) : slice_eq(name, names[i])) {
-                values[i] = value;
-                break;
-            }
-        }
-    }
+    json_find_members(&it, names, count, values);
 }
 
 static bool has_member(struct slice object, struct slice name)

@@ -37,7 +37,11 @@ static inline int find_next(struct json_iter *it, const struct slice *names, siz
 static void find_all(struct json_iter *it, const struct slice *names, size_t n,
                      struct slice *values)
 {
-    while (find_next(it, names, n, values) >= 0) {
+    json_find_members(it, names, n, values);
+    for (size_t i = 0; i < n; i++) {
+        if (values[i].len != 0 && json_type_of(values[i]) == JSON_NULL) {
+            values[i] = (struct slice){0};
+        }
     }
 }
 

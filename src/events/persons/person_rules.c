@@ -168,16 +168,7 @@ static void find_properties(struct slice properties, struct slice found[PROPERTY
 {
     struct json_iter it = json_iter_object(properties);
 
-    for (struct slice name, value; json_next_member(&it, &name, &value);) {
-        bool escaped = memchr(name.ptr, '\\', name.len) != NULL;
-
-        for (size_t i = 0; i < PROPERTY_COUNT; i++) {
-            if (escaped ? json_string_is(name, property_names[i])
-                        : slice_eq(name, property_names[i])) {
-                found[i] = value;
-            }
-        }
-    }
+    json_find_members(&it, property_names, PROPERTY_COUNT, found);
 }
 
 static struct slice id_from_json(struct slice value, struct buf *memory)

@@ -135,6 +135,30 @@ static void test_member_by_name(void **state)
     assert_false(json_member(SLICE("{\"x\":1,"), SLICE("a"), &value));
 }
 
+static void finds_the_last_of_each_name(void **state)
+{
+    (void)state;
+    /* "ab" and "cb" have the same length and last byte. */
+    const struct slice names[] = {SLICE("ab"), SLICE("cb"),   SLICE("\xC3\xA9"),
+                                  SLICE(""),   SLICE("a\\b"), SLICE("absent")};
+    struct slice values[6] = {[5] = SLICE("kept")};
+    struct json_iter it = json_iter_object(SLICE(
+        "{\"cb\":1,\"ab\":2,\"xb\":3,\"\\u0061b\":[4],\"\xC3\xA9\":null,\"\":\"6\",\"a\\b\":7}"));
+    json_find_members(&it, names, 6, values);
+    assert_true(it.ended && !it.bad);
+    assert_slice(values[0], "[4]");
+    assert_slice(values[1], "1");
+    assert_slice(values[2], "null");
+    assert_slice(values[3], "\"6\"");
+    assert_int_equal(values[4].len, 0); /* that name has a backspace */
+    assert_slice(values[5], "kept");
+
+    it = json_iter_object(SLICE("{\"cb\":8,\"ab\""));
+    json_find_members(&it, names, 6, values);
+    assert_true(it.bad);
+    assert_slice(values[1], "8");
+}
+
 static void check_string(const char *inner, const char *plain, size_t plain_len)
 {
     struct buf out = {0};
@@ -375,6 +399,8 @@ static void walk_all(const char *text, size_t len)
     walk_entered(all);
     uint64_t number;
     (void)json_member(all, SLICE("zz"), &value);
+    it = json_iter_object(all);
+    json_find_members(&it, &SLICE("zz"), 1, &value);
     (void)json_u64(all, &number);
     (void)json_depth(all);
     (void)json_type_of(all);
@@ -432,7 +458,7 @@ int main(void)
         cmocka_unit_test(test_string_raw),     cmocka_unit_test(test_u64),
         cmocka_unit_test(test_depth),          cmocka_unit_test(test_skipping_at_every_offset),
         cmocka_unit_test(test_truncation),     cmocka_unit_test(test_random_text),
-        cmocka_unit_test(test_entering),
+        cmocka_unit_test(test_entering),       cmocka_unit_test(finds_the_last_of_each_name),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
