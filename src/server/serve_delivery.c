@@ -223,7 +223,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .backoff_min_ms = 1000,
         .backoff_max_ms = 30000,
         .paused = paused.on,
-        .paced = d->embedded,
+        .embedded = d->embedded,
         .shares_disk = d->embedded,
         .starting = d->started,
     };

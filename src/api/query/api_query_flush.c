@@ -1,4 +1,4 @@
-/* Under light traffic, events and persons are held back to make fewer inserts (delivery/pace.h). A
+/* Events and persons are held back to make fewer inserts (delivery/pace.h). A
  * query hurries them and briefly waits for them, so that its result does not show the delay. */
 #include <string.h>
 
@@ -18,11 +18,12 @@ void manage_query_hurry(struct manage_query *q)
     const struct manage *m = q->m;
 
     q->submitted_ms = (int64_t)os_clock_real_ms();
-    if (m->query.engine_socket == NULL || m->sink == NULL || q->delivery.error[0] != '\0') {
+    if (m->sink == NULL || q->delivery.error[0] != '\0') {
         q->delivery.paced = false;
         return;
     }
-    q->awaits_persons = job_status(JOB_PERSONS).error[0] == '\0' && q->sql.len != 0 &&
+    q->awaits_persons = m->query.engine_socket != NULL &&
+                        job_status(JOB_PERSONS).error[0] == '\0' && q->sql.len != 0 &&
                         memmem(q->sql.ptr, q->sql.len, "person", strlen("person")) != NULL;
     if (q->awaits_persons) {
         job_wake(JOB_PERSONS);

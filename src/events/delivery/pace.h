@@ -1,8 +1,11 @@
-/* pace: limits how often small inserts go to the embedded engine.
+/* pace: limits how often small inserts go to ClickHouse.
  *
  * An insert costs the same files and syncs for one row as for thousands, and must be merged later.
- * So a burst of inserts may go at once, and after that one per interval. A query first has the
- * waiting rows inserted, so a site with more rows gets a shorter interval. */
+ * So the embedded engine may get a burst of inserts at once, and after that one per interval. A
+ * query first has the waiting rows inserted, so a site with more rows gets a shorter interval.
+ *
+ * An external ClickHouse has readers that cannot ask for the waiting rows. Only a busy site's
+ * inserts are held there, for a second. */
 #ifndef DELIVERY_PACE_H
 #define DELIVERY_PACE_H
 
@@ -17,6 +20,9 @@ struct pace_intervals {
 };
 #define PACE_EVENTS  ((struct pace_intervals){UINT64_C(30000000000), UINT64_C(8000000000)})
 #define PACE_PERSONS ((struct pace_intervals){UINT64_C(60000000000), UINT64_C(30000000000)})
+
+/* The interval after an insert of more than PACE_FEW_ROWS rows into an external ClickHouse. */
+#define PACE_EXTERNAL_MS 1000u
 
 struct pace {
     uint64_t refilled_ns; /* when the whole burst is available again; start with 0 */

@@ -250,9 +250,25 @@ static bool gathered(struct sink *k)
 static uint64_t paced_until_ns(struct sink *k)
 {
     sink_lock(k);
-    uint64_t until_ns = pace_next_ns(&k->pace, PACE_EVENTS);
+    uint64_t until_ns = k->paced_until_ns;
     sink_unlock(k);
     return until_ns;
+}
+
+/* After a batch that was not full. */
+static void pace_next_batch(struct sink *k)
+{
+    uint64_t until_ns = 0;
+
+    if (k->options.embedded) {
+        pace_count(&k->pace, PACE_EVENTS, k->batch.rows.count, k->selected_ns);
+        until_ns = pace_next_ns(&k->pace, PACE_EVENTS);
+    } else if (k->batch.rows.count > PACE_FEW_ROWS) {
+        until_ns = k->selected_ns + k->options.busy_ms * NS_PER_MS;
+    }
+    sink_lock(k);
+    k->paced_until_ns = until_ns;
+    sink_unlock(k);
 }
 
 /* A backlog is never held back, and neither are rows that were refused or failed before. */
@@ -275,10 +291,8 @@ static bool next_batch(struct sink *k)
     }
     switch (batch_next(k)) {
     case BATCH_READY:
-        if (k->options.paced && !k->last_full) {
-            sink_lock(k);
-            pace_count(&k->pace, PACE_EVENTS, k->batch.rows.count, k->selected_ns);
-            sink_unlock(k);
+        if (!k->last_full) {
+            pace_next_batch(k);
         }
         return true;
     case BATCH_NONE:
@@ -389,6 +403,7 @@ int sink_start(const struct sink_options *options, const struct sink_adapter *ad
     }
     k->options = *options;
     k->options.gather_ms = options->gather_ms == 0 ? GATHER_MS : options->gather_ms;
+    k->options.busy_ms = options->busy_ms == 0 ? PACE_EXTERNAL_MS : options->busy_ms;
     k->adapter = adapter;
     k->ctx = ctx;
     k->store = store;
@@ -452,14 +467,16 @@ void sink_wake(struct sink *k)
 
 bool sink_hurry(struct sink *k)
 {
-    if (!k->options.paced) {
-        return false;
+    uint64_t now_ns = os_clock_mono_ns();
+    bool held = false;
+
+    for (; k != NULL; k = k->next) {
+        if (atomic_load(&k->woken) && !atomic_exchange(&k->hurried, true)) {
+            signal_thread(k);
+        }
+        held |= paced_until_ns(k) + NS_PER_S > now_ns; /* the insert may be under way */
     }
-    ensure(k->next == NULL);
-    if (atomic_load(&k->woken) && !atomic_exchange(&k->hurried, true)) {
-        signal_thread(k);
-    }
-    return paced_until_ns(k) + NS_PER_S > os_clock_mono_ns(); /* the insert may be under way */
+    return held;
 }
 
 void sink_retry_now(struct sink *k)

@@ -98,7 +98,7 @@ struct sink {
     atomic_bool starting, recheck, fence;
 
     /* under lock */
-    struct pace pace;
+    uint64_t paced_until_ns; /* no batch before, unless it is hurried */
     bool retry_now;
     bool poisoned;
     bool paused;
@@ -124,6 +124,7 @@ struct sink {
     unsigned failures;  /* of the destination, in a row */
     uint64_t due_ns;    /* no try before */
     uint64_t selected_ns;
+    struct pace pace;
     struct doubt ambiguous, unclassified;
     bool prepared, last_full, solo_turn;
     struct batch batch;

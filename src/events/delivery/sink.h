@@ -56,9 +56,10 @@ struct sink_options {
     uint64_t batch_bytes_soft;               /* 16 MiB */
     uint64_t backoff_min_ms, backoff_max_ms; /* 1 s, 30 s */
     uint64_t gather_ms;    /* how long a batch that is not full waits for more (0: 150 ms) */
+    uint64_t busy_ms;      /* the same after one of many rows, unless it is hurried (0: 1 s) */
     uint64_t read_ms;      /* time limit for reading one batch (0: 1 s) */
     uint64_t isolation_ms; /* time limit for splitting one rejected batch (0: 10 s) */
-    bool paced;            /* batches that are not full follow pace.h */
+    bool embedded;         /* the destination is the engine, which has its own pace (pace.h) */
     bool paused;           /* from the start, until sink_pause says otherwise */
     bool shares_disk;      /* the destination writes to our disk, so it stops at the reserve */
     bool starting;         /* the destination is starting: wait for it without reporting an error */

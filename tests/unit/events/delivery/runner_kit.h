@@ -379,6 +379,7 @@ static const struct sink_options kit_options = {.batch_events_max = 1000,
                                                 .backoff_min_ms = 20,
                                                 .backoff_max_ms = 100,
                                                 .gather_ms = 10,
+                                                .busy_ms = 10,
                                                 .read_ms = 3600000,
                                                 .isolation_ms = 3600000};
 

@@ -175,6 +175,36 @@ static void test_c25_trickle(void **state)
     assert_int_equal(t->rows_taken, events);
 }
 
+static void put_and_await(struct kit *t, size_t count)
+{
+    (void)kit_put(t, 0, count);
+    KIT_WAIT(kit_pending(t) == 0);
+}
+
+/* The hold lasts an hour here, so whatever arrives was not held. */
+static void only_a_partial_batch_of_many_rows_holds_the_next(void **state)
+{
+    struct kit *t = *state;
+    struct sink_options o = kit_options;
+    o.busy_ms = 3600000;
+    kit_run_sink(t, o);
+    put_and_await(t, 100);
+    put_and_await(t, 3 * o.batch_events_max + 100);
+    assert_false(sink_hurry(t->sink));
+    put_and_await(t, 101);
+
+    unsigned sends = kit_sends(t);
+    for (int i = 0; i < 20; i++) {
+        (void)kit_put(t, 0, 1);
+        usleep(2000); /* lets a sink that does not hold send */
+    }
+    assert_int_equal(kit_sends(t), sends);
+    assert_true(sink_hurry(t->sink));
+    KIT_WAIT(kit_pending(t) == 0);
+    assert_int_equal(kit_sends(t), sends + 1);
+    put_and_await(t, 1);
+}
+
 static void play_no_table(struct kit *t, struct slice body, size_t count, struct sink_result *r)
 {
     play_down(t, body, count, r);
@@ -659,6 +689,7 @@ int main(void)
                                        T(test_backoff),
                                        T(test_c25_slow_down),
                                        T(test_c25_trickle),
+                                       T(only_a_partial_batch_of_many_rows_holds_the_next),
                                        T(test_c17_unknown_table),
                                        T(test_c49_not_prepared),
 
