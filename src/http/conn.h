@@ -213,6 +213,7 @@ struct http_server {
     bool stopping;
     bool hurry;        /* a second signal: no more grace */
     bool again;        /* the turn hook has more to do */
+    uint64_t again_ms; /* when the turn hook will have more to do, or 0 */
     char *read_buffer; /* HTTP_READ_BYTES */
 };
 

@@ -201,6 +201,11 @@ void http_post_job(struct http_server *s, struct http_job *job);
 void http_flush(struct http_server *s);
 /* Loop thread: there is more for the `turn` hook to do; the next turn does not wait. */
 void http_again(struct http_server *s);
+/* From the `turn` hook: the next turn waits at most so long. */
+void http_again_within(struct http_server *s, unsigned ms);
+/* From the `turn` hook: dispatches the requests that have arrived since the turn began. It neither
+ * waits nor sends a response. False if there was no input. */
+bool http_read_arrivals(struct http_server *s);
 
 /* ---- the request ---- */
 enum http_method http_method(const struct http_request *req);

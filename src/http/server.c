@@ -280,6 +280,11 @@ void http_again(struct http_server *s)
     s->again = true;
 }
 
+void http_again_within(struct http_server *s, unsigned ms)
+{
+    s->again_ms = s->now_ms + ms;
+}
+
 /* ---- the turn ---- */
 
 static void begin_stop(struct http_server *s)
@@ -372,6 +377,26 @@ static void dispatch(struct http_server *s, const struct epoll_event *ev)
     }
 }
 
+bool http_read_arrivals(struct http_server *s)
+{
+    struct epoll_event events[EVENTS_PER_TURN];
+    int n =
+        os_epoll_wait(s->epoll_fd, events, EVENTS_PER_TURN, 0); /* the next turn reports errors */
+    bool any = false;
+
+    s->now_ms = os_clock_mono_ns() / 1000000;
+    for (int i = 0; i < n; i++) {
+        enum http_watch watch = *(enum http_watch *)events[i].data.ptr;
+
+        /* A wake-up or a signal stays ready, and so starts the turn that acts on it. */
+        if (watch == HTTP_WATCH_CONN || watch == HTTP_WATCH_LISTENER) {
+            dispatch(s, &events[i]);
+            any = true;
+        }
+    }
+    return any;
+}
+
 /* Runs what was runnable at the start; what becomes runnable by it waits for the next turn. */
 static void run_runnable(struct http_server *s)
 {
@@ -435,6 +460,9 @@ static int wait_ms(const struct http_server *s)
     if (waiter != NULL && waiter->wait_start_ms + s->config.limits.admission_wait_ms < until) {
         until = waiter->wait_start_ms + s->config.limits.admission_wait_ms;
     }
+    if (s->again_ms != 0 && s->again_ms < until) {
+        until = s->again_ms;
+    }
     return until <= s->now_ms ? 0 : (int)(until - s->now_ms);
 }
 
@@ -473,6 +501,7 @@ static int turn(struct http_server *s, struct err *e)
         http_admission_grant(s);
     }
     s->again = false; /* the hook does what there is, and says when there is more */
+    s->again_ms = 0;
     if (hooks->turn != NULL) {
         hooks->turn(hooks->ctx);
     }

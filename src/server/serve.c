@@ -39,7 +39,10 @@
 #include "store/disk_reserve.h"
 #include "store/mutations/mutation.h"
 #include "store/projects/cookieless.h"
+#include "store/sharing.h"
 #include "term/version.h"
+
+#define GATHER_READS_MAX 4
 
 #define REPLAYS_MAX      64
 #define OPEN_SPACE_BYTES (1u << 20) /* free on the disk before the queue is opened late */
@@ -77,17 +80,43 @@ static void start_delivery_late(struct serve *sv)
     }
 }
 
+/* Appends that arrived while others were being read share their sync. This never waits. */
+static void gather_appends(struct serve *sv)
+{
+    for (int i = 0; history_take_small_append(sv->history) && i < GATHER_READS_MAX; i++) {
+        (void)http_read_arrivals(sv->server);
+    }
+}
+
+static void commit_queue(struct serve *sv)
+{
+    unsigned wait_ms = http_stopping(sv->server) ? 0 : sharing_wait_ms(sv->store);
+    if (wait_ms != 0) {
+        http_again_within(sv->server, wait_ms);
+        return;
+    }
+    bool again = store_turn(sv->store);
+    if (sharing_needs_count(sv->store)) {
+        again |= http_read_arrivals(sv->server);
+        sharing_count(sv->store);
+    }
+    if (again) {
+        http_again(sv->server);
+    }
+}
+
 /* The journal's answers leave when its own sync has returned, the queue's when its commit has. */
 static void on_turn(void *ctx)
 {
     struct serve *sv = ctx;
+    gather_appends(sv);
     stall_set_busy(STALL_LOOP, false);
     stall_set_busy(STALL_JOURNAL, true);
     history_turn(sv->history);
     stall_set_busy(STALL_JOURNAL, false);
     http_flush(sv->server);
-    if (sv->store != NULL && store_turn(sv->store)) {
-        http_again(sv->server);
+    if (sv->store != NULL) {
+        commit_queue(sv);
     }
     pipelines_turn(&sv->pipelines.all);
     if (sv->manage.node != NULL) {

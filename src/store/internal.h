@@ -15,6 +15,7 @@
 #include "store/queue/receipts.h"
 #include "store/refusals.h"
 #include "store/replication/turn_log.h"
+#include "store/sharing.h"
 #include "store/shrink.h"
 #include "store/store.h"
 
@@ -99,6 +100,7 @@ struct store {
     struct store_job_list waiting[STORE_BACKGROUND + 1]; /* by weight */
     struct store_turn_state turn;
     struct turn_log log;
+    struct sharing sharing;
     bool in_job, finishing;
     uint64_t commits;
     int64_t next_id, next_id_stored;

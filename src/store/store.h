@@ -86,6 +86,7 @@ struct store_job {
      * queued. */
     void (*done)(struct store_job *job, int code, const struct err *e);
     enum store_weight weight;
+    bool patient; /* a small job that may wait to share a commit (sharing.h) */
     int code;
 };
 TAILQ_HEAD(store_job_list, store_job);

@@ -77,6 +77,7 @@ static void tell(struct store *s, int turn_code, const struct err *turn_why)
         at++;
         stall_set_busy(STALL_QUEUE, false);
         job->code = code;
+        s->sharing.ended += job->patient;
         if (code == STORE_AGAIN) {
             TAILQ_INSERT_TAIL(&s->waiting[job->weight], job, link);
         }

@@ -240,8 +240,10 @@ static void submit(void *ctx, struct http_request *req)
         return;
     }
     bool large = capture_is_heavy(b);
-    b->job = (struct store_job){
-        .run = capture_store, .done = capture_stored, .weight = large ? STORE_LARGE : STORE_SMALL};
+    b->job = (struct store_job){.run = capture_store,
+                                .done = capture_stored,
+                                .weight = large ? STORE_LARGE : STORE_SMALL,
+                                .patient = !large && capture_is_patient(b)};
     store_submit(b->c->store, &b->job);
 }
 

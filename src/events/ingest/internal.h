@@ -197,6 +197,8 @@ bool capture_looks_small(const struct decode_request *how);
 void capture_start_small(struct capture_batch *b);
 /* When any batch ends. */
 void capture_end_small(struct capture_batch *b);
+/* Whether its store job may wait to share a commit. */
+bool capture_is_patient(const struct capture_batch *b);
 
 size_t capture_allocated_bytes(const struct capture_batch *b);
 /* On the loop: reserves what the batch has allocated, or fails with ERR_OVERLOADED. */

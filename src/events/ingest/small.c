@@ -65,6 +65,12 @@ void capture_end_small(struct capture_batch *b)
     }
 }
 
+/* A browser sends its events in the background. Other clients may wait for each response. */
+bool capture_is_patient(const struct capture_batch *b)
+{
+    return b->small && http_header(b->req, "origin", &(struct slice){0}, NULL);
+}
+
 static void continue_as_large(struct capture_batch *b)
 {
     capture_end_small(b);
@@ -149,7 +155,8 @@ static void offer(struct capture_batch *b)
 {
     b->offered = true;
     b->task = (struct http_task){.run = run_task, .ctx = b};
-    b->job = (struct store_job){.run = run_job, .done = end_job, .weight = STORE_SMALL};
+    b->job = (struct store_job){
+        .run = run_job, .done = end_job, .weight = STORE_SMALL, .patient = capture_is_patient(b)};
     store_submit(b->c->store, &b->job);
     http_task_offer(http_pool_of(b->req), &b->task);
 }

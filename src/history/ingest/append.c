@@ -17,6 +17,8 @@
 #include "history/ingest/internal.h"
 #include "json/write.h"
 
+#define SMALL_BODY_MAX (8u << 10) /* parsing it takes less time than a sync */
+
 void history_append_head(void *ctx, struct http_request *req)
 {
     (void)ctx;
@@ -235,6 +237,13 @@ void history_commit(struct history *h)
     history_release(h, journal_commit(h->journal, &e));
 }
 
+bool history_take_small_append(struct history *h)
+{
+    bool came = h->small_append;
+    h->small_append = false;
+    return came;
+}
+
 void history_turn(struct history *h)
 {
     if (h->cluster.node != NULL) {
@@ -446,6 +455,7 @@ void history_append_request(void *ctx, struct http_request *req)
         start_large(h, req);
         return;
     }
+    h->small_append |= body.len <= SMALL_BODY_MAX;
     struct journal_batch batch;
     struct err e = {0};
     int r = parse_batch(h->parse, body, body.len * CANONICAL_GROWTH + CANONICAL_SLACK, &batch,

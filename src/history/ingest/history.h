@@ -56,6 +56,9 @@ void history_abandon(struct history *h);
 void history_free(struct history *h);
 /* Fills HISTORY_ROUTES routes. */
 void history_routes(struct history *h, struct http_route *out);
+/* True if a small append has come since the last call. Reading more of them before history_turn
+ * then costs less than a sync of their own. */
+bool history_take_small_append(struct history *h);
 /* The hooks of the server: commits what was staged in this turn and answers it. */
 void history_turn(struct history *h);
 /* Once a second or so: what followers are told after a time. */

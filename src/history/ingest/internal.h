@@ -53,6 +53,7 @@ struct history {
     uint64_t mark_due_ns;
     struct history_options options;
     struct parse *parse; /* the loop thread's */
+    bool small_append;   /* since history_take_small_append */
     struct buf extra, text;
     struct waiting *waiting;
     size_t waiting_count, waiting_cap;

@@ -11,7 +11,8 @@
 #include "os/bulk.h"
 #include "os/os.h"
 
-#define ZERO_PIECE (1u << 20)
+/* The kernel may cache each piece as one folio, all of which every later commit walks. */
+#define ZERO_PIECE (64u << 10)
 
 static const char zeros[ZERO_PIECE];
 

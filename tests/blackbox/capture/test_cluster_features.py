@@ -359,6 +359,7 @@ SUITES = {
     "capture/test_person_identity.py": "embedded",
     "capture/test_persons.py": "embedded or restore_keeps or live_backup or stay_indexed",
     "capture/test_project_limits.py": "the_size_limit",
+    "capture/test_shared_commits.py": "kill",
     "capture/test_user_erasure.py": "embedded or engine_that_is_starting",
     "pipeline/test_exports.py": "each_process_is_killed or restored or from_after_the_backup",
     "pipeline/test_webhook_recovery.py": "restore",
