@@ -18,6 +18,8 @@ import time
 import urllib.error
 import urllib.request
 
+from bench.peers.idle_machine import wait_for_idle_machine
+
 SYNC_CALLS = "fsync,fdatasync,sync_file_range,msync,syncfs,sync"
 START_S = 60
 STOP_S = 120
@@ -119,6 +121,7 @@ class Peer:
         self.dir.mkdir(parents=True)
         self.events = 0
         self.launch()
+        wait_for_idle_machine()
 
     def launch(self):
         self.port = free_port()
@@ -234,6 +237,15 @@ class Tallyman(Peer):
         return super().facts_stopped()
 
 
+class Baseline(Tallyman):
+    """Another build."""
+
+    name = "baseline"
+
+    def command(self):
+        return [os.environ["BASELINE"], *super().command()[1:]]
+
+
 class Floor(Peer):
     name = "floor"
 
@@ -338,6 +350,7 @@ class Postgres(Peer):
         if not (self.dir / "db").exists():
             self.create()
         self.launch()
+        wait_for_idle_machine()
 
     def command(self):
         return self.as_user([self.bin / "postgres", "-D", self.dir / "db"])
@@ -393,7 +406,7 @@ class Sqlite(Peer):
         return sync_count(out.read_text()) / max(1, result["acks_total"])
 
 
-PEERS = {peer.name: peer for peer in (Tallyman, Redis, RedisSameJob, Postgres, Sqlite, Floor)}
+PEERS = {peer.name: peer for peer in (Tallyman, Baseline, Redis, RedisSameJob, Postgres, Sqlite, Floor)}
 
 
 def processor():

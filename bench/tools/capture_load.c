@@ -5,11 +5,12 @@
  * Content-Encoding: gzip) are made before the clock starts, by two threads, at most --prepared of
  * them; when they run out the measured time ends early and the line says how long it was.
  *
- * --batch N sends fewer events in a request. --browser sends them as posthog-js does: gzipped, to
- * its endpoint and with a browser's headers.
+ * --batch N sends fewer events in a request, and --batch M-N each of those sizes in turn. --browser
+ * sends them as posthog-js does: gzipped, to its endpoint and with a browser's headers.
  *
  * Without --rate the loop is closed. With --rate EVENTS it is open: requests are due at even
  * distances, whatever the answers do, and latency counts from when a request was due.
+ * --random-arrivals makes the distances those of independent visitors.
  *
  * Every answer is checked: 200, status Ok, 50 events accepted or known, none rejected; at the end
  * the accepted ones must be as many as the new numbers. (With --expect TEXT, for other servers: 200
@@ -41,7 +42,7 @@ struct capture_load {
     int level;       /* -1: plain */
     double identify; /* percent of the events */
     uint64_t visitors;
-    uint64_t batch; /* events in a request */
+    uint64_t batch_min, batch_max; /* events in a request */
     bool browser;
     uint64_t prepared_max;
     uint64_t batch_next;      /* batches sent */
@@ -58,13 +59,25 @@ struct maker {
     unsigned number;
 };
 
+static uint64_t batch_size(const struct capture_load *l, uint64_t batch)
+{
+    return l->batch_min + batch % (l->batch_max - l->batch_min + 1);
+}
+
+static uint64_t events_before(const struct capture_load *l, uint64_t batch)
+{
+    uint64_t sizes = l->batch_max - l->batch_min + 1, rest = batch % sizes;
+    uint64_t above_min = batch / sizes * (sizes * (sizes - 1) / 2) + (rest * rest - rest) / 2;
+    return batch * l->batch_min + above_min;
+}
+
 /* Returns the body's length. sent_at is the time of the last event, so the server's clock
  * correction moves the events to the present. */
 static size_t put_body(const struct capture_load *l, uint64_t batch, char *out)
 {
     char *at = traffic_put(out, "{\"api_key\":\"%s\",\"batch\":[", l->token);
-    uint64_t g = l->ids.first + batch * l->batch;
-    for (unsigned i = 0; i < l->batch; i++, g++) {
+    uint64_t g = l->ids.first + events_before(l, batch);
+    for (unsigned i = 0; i < batch_size(l, batch); i++, g++) {
         at += capture_event_of(&l->traffic, &l->ids, capture_resolve(&l->ids, g), at).len;
         *at++ = ',';
     }
@@ -186,7 +199,7 @@ static uint64_t said(struct slice body, const char *name)
     return at != NULL ? strtoull(at + strlen(name), NULL, 10) : UINT32_MAX;
 }
 
-static bool good_answer(struct capture_load *l, struct slice body)
+static bool good_answer(struct capture_load *l, struct slice body, uint64_t events)
 {
     static const char ok[] = "{\"status\":\"Ok\"";
     if (l->expect != NULL) {
@@ -196,11 +209,11 @@ static bool good_answer(struct capture_load *l, struct slice body)
         return false;
     }
     if (body.len == sizeof ok && body.ptr[body.len - 1] == '}') {
-        l->accepted += l->batch; /* all new: no counts */
+        l->accepted += events; /* all new: no counts */
         return true;
     }
     uint64_t accepted = said(body, "\"accepted\":");
-    if (accepted + said(body, "\"duplicates\":") != l->batch || said(body, "\"rejected\":") != 0) {
+    if (accepted + said(body, "\"duplicates\":") != events || said(body, "\"rejected\":") != 0) {
         return false;
     }
     l->accepted += accepted;
@@ -229,7 +242,8 @@ static enum driver_verdict load_consume(struct driver *d, struct driver_conn *c)
     if (head_len + body_len > c->in_len) {
         return DRIVER_MORE;
     }
-    if (memcmp(c->in, "HTTP/1.1 200", 12) == 0 && good_answer(l, slice_of(end + 4, body_len))) {
+    if (memcmp(c->in, "HTTP/1.1 200", 12) == 0 &&
+        good_answer(l, slice_of(end + 4, body_len), batch_size(l, c->seq))) {
         return DRIVER_GOOD;
     }
     if (!l->shown) {
@@ -245,8 +259,17 @@ __attribute__((noreturn)) static void usage(void)
     fprintf(stderr, "usage: capture_load --port N --token TEXT --uuid random|v7 --prefilled N "
                     "--first EVENT [--host IPV4] [--conns N] [--gzip LEVEL|-1 for the default] "
                     "[--prepared N] [--rate EVENTS] [--seconds S] [--warmup S] [--expect TEXT] "
-                    "[--identify PERCENT] [--visitors N] [--batch 1..50] [--browser]\n");
+                    "[--identify PERCENT] [--visitors N] [--batch 1..50[-1..50]] [--browser] "
+                    "[--random-arrivals]\n");
     exit(2);
+}
+
+static bool take_batch(struct capture_load *l, const char *text)
+{
+    char *end;
+    l->batch_min = strtoull(text, &end, 10);
+    l->batch_max = *end == '-' ? strtoull(end + 1, NULL, 10) : l->batch_min;
+    return l->batch_min > 0 && l->batch_min <= l->batch_max && l->batch_max <= CAPTURE_BATCH;
 }
 
 static bool take(int o, struct driver *d, struct capture_load *l)
@@ -295,8 +318,10 @@ static bool take(int o, struct driver *d, struct capture_load *l)
         l->visitors = strtoull(optarg, NULL, 10);
         return l->visitors > 0 && l->visitors <= TRAFFIC_COUNT_MAX / 20;
     case 'b':
-        l->batch = strtoull(optarg, NULL, 10);
-        return l->batch > 0 && l->batch <= CAPTURE_BATCH;
+        return take_batch(l, optarg);
+    case 'R':
+        d->random_arrivals = true;
+        return true;
     case 'B':
         l->browser = true;
         l->level = 6;
@@ -312,15 +337,25 @@ static bool take(int o, struct driver *d, struct capture_load *l)
 static void parse(int argc, char **argv, struct driver *d, struct capture_load *l)
 {
     static const struct option options[] = {
-        {"port", required_argument, NULL, 'p'},      {"host", required_argument, NULL, 'H'},
-        {"conns", required_argument, NULL, 'c'},     {"token", required_argument, NULL, 't'},
-        {"uuid", required_argument, NULL, 'u'},      {"first", required_argument, NULL, 'f'},
-        {"prefilled", required_argument, NULL, 'n'}, {"gzip", required_argument, NULL, 'g'},
-        {"prepared", required_argument, NULL, 'P'},  {"rate", required_argument, NULL, 'r'},
-        {"seconds", required_argument, NULL, 's'},   {"warmup", required_argument, NULL, 'w'},
-        {"expect", required_argument, NULL, 'e'},    {"identify", required_argument, NULL, 'i'},
-        {"visitors", required_argument, NULL, 'U'},  {"batch", required_argument, NULL, 'b'},
-        {"browser", no_argument, NULL, 'B'},         {NULL, 0, NULL, 0},
+        {"port", required_argument, NULL, 'p'},
+        {"host", required_argument, NULL, 'H'},
+        {"conns", required_argument, NULL, 'c'},
+        {"token", required_argument, NULL, 't'},
+        {"uuid", required_argument, NULL, 'u'},
+        {"first", required_argument, NULL, 'f'},
+        {"prefilled", required_argument, NULL, 'n'},
+        {"gzip", required_argument, NULL, 'g'},
+        {"prepared", required_argument, NULL, 'P'},
+        {"rate", required_argument, NULL, 'r'},
+        {"seconds", required_argument, NULL, 's'},
+        {"warmup", required_argument, NULL, 'w'},
+        {"expect", required_argument, NULL, 'e'},
+        {"identify", required_argument, NULL, 'i'},
+        {"visitors", required_argument, NULL, 'U'},
+        {"batch", required_argument, NULL, 'b'},
+        {"browser", no_argument, NULL, 'B'},
+        {"random-arrivals", no_argument, NULL, 'R'},
+        {NULL, 0, NULL, 0},
     };
     for (int o = getopt_long(argc, argv, "", options, NULL); o != -1;
          o = getopt_long(argc, argv, "", options, NULL)) {
@@ -338,8 +373,11 @@ static void parse(int argc, char **argv, struct driver *d, struct capture_load *
 
 int main(int argc, char **argv)
 {
-    static struct capture_load l = {
-        .level = -1, .batch = CAPTURE_BATCH, .prepared_max = 10000, .visitors = CAPTURE_VISITORS};
+    static struct capture_load l = {.level = -1,
+                                    .batch_min = CAPTURE_BATCH,
+                                    .batch_max = CAPTURE_BATCH,
+                                    .prepared_max = 10000,
+                                    .visitors = CAPTURE_VISITORS};
     static struct driver d = {.host = "127.0.0.1",
                               .conns = 64,
                               .seconds = 8,
@@ -348,8 +386,11 @@ int main(int argc, char **argv)
                               .consume = load_consume,
                               .protocol = &l};
     parse(argc, argv, &d, &l);
-    d.events_per_batch = l.batch;
-    d.rate /= (double)l.batch;
+    if ((l.batch_min + l.batch_max) % 2 != 0) {
+        die("the sizes of --batch must have a whole mean");
+    }
+    d.events_per_batch = (l.batch_min + l.batch_max) / 2;
+    d.rate /= (double)d.events_per_batch;
     l.traffic = capture_traffic(l.visitors, l.identify / 100);
     if (l.level < 0) {
         l.body = must_alloc((size_t)d.conns * BODY_MAX);
@@ -357,10 +398,11 @@ int main(int argc, char **argv)
         build_packed(&l, &d);
     }
     driver_run(&d);
-    uint64_t want = capture_distinct(&l.ids, l.ids.first + l.batch_next * l.batch);
+    uint64_t sent = events_before(&l, l.batch_next);
+    uint64_t want = capture_distinct(&l.ids, l.ids.first + sent);
     if (l.expect == NULL && d.result.errors == 0 && l.accepted != want) {
         die("%" PRIu64 " events were new, %" PRIu64 " answered as accepted", want, l.accepted);
     }
-    printf("accepted=%" PRIu64 "\n", l.accepted);
+    printf("accepted=%" PRIu64 " sent=%" PRIu64 "\n", l.accepted, sent);
     return 0;
 }

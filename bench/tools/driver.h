@@ -14,6 +14,7 @@
 
 #include <arpa/inet.h>
 #include <fcntl.h>
+#include <math.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdbool.h>
@@ -55,7 +56,8 @@ struct driver {
     uint32_t conns;
     double warmup_s;
     double seconds;
-    double rate; /* requests a second; 0: a closed loop */
+    double rate;          /* requests a second; 0: a closed loop */
+    bool random_arrivals; /* open loop: as a Poisson process, instead of evenly */
     uint64_t events_per_batch;
     /* Fills c->iov from 0 and c->iov_count; the memory stays untouched until the answer. */
     void (*prepare)(struct driver *d, struct driver_conn *c);
@@ -71,6 +73,7 @@ struct driver {
     uint64_t measure_to_ns;
     uint64_t interval_ns; /* open loop: between two requests */
     uint64_t due_ns;      /* open loop: when the next one is */
+    unsigned short arrival_seed[3];
     struct driver_conn **idle;
     uint32_t idle_count;
     struct result result;
@@ -211,6 +214,12 @@ static inline void driver_answered(struct driver *d, struct driver_conn *c, bool
     }
 }
 
+static inline uint64_t driver_next_interval_ns(struct driver *d)
+{
+    double factor = d->random_arrivals ? -log(1 - erand48(d->arrival_seed)) : 1;
+    return (uint64_t)((double)d->interval_ns * factor);
+}
+
 /* Open loop: sends what is due on the connections that are free. */
 static inline void driver_dispatch(struct driver *d)
 {
@@ -218,7 +227,7 @@ static inline void driver_dispatch(struct driver *d)
         struct driver_conn *c = d->idle[--d->idle_count];
         bool sent = driver_begin(d, c);
         c->sent_ns = d->due_ns;
-        d->due_ns += d->interval_ns;
+        d->due_ns += driver_next_interval_ns(d);
         if (!sent) {
             driver_break(d, c, "lost while sending");
         }

@@ -9,144 +9,135 @@ import contextlib
 import os
 import pathlib
 import re
+import socket
 import statistics
+import subprocess
 import sys
 import time
-from collections.abc import Iterator
 from typing import NamedTuple
 
-from bench.peers.cluster_node import Node
-from bench.peers.engine_server import Server, data_directory, serve
-from bench.peers.external_server import ExternalServer, clickhouse_beside, serve_external
-from bench.peers.slow_volume import run, slow_volume
-from tests.blackbox.support.ports import free_port
-from tests.blackbox.support.real_postgres import Postgres
+from bench.peers.idle_machine import wait_for_idle_machine
+from bench.peers.installations import REAL_SITES, Installation, Plan
+from bench.peers.slow_volume import run
 
 SMOKE = os.environ.get("SMOKE", "0") != "0"
 EVENTS = int(os.environ.get("EVENTS", 3000 if SMOKE else 30_000))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 5))
-LONE_PER_S = 200
+RATE = int(os.environ.get("RATE", 1500))
 
 
 class Load(NamedTuple):
-    batch: int  # events in a request
+    batch: str  # events in a request
     conns: int
+    rate: int = 0  # events a second; 0 is a closed loop
+    share: float = 1  # of EVENTS
+    idle: int = 0  # further connections, which send nothing
+    appends: int = 0  # further connections, which append single events to the history
+
+    def label(self) -> str:
+        return " ".join(f"{name}={value}" for name, value in self._asdict().items() if value and name != "share")
 
 
-SINGLES = [Load(1, 256), Load(1, 16)]
-BROWSERS = [*SINGLES, Load(5, 256), Load(5, 16)]
-LOADS = {"plain": BROWSERS, "enriched": BROWSERS, "batches": [Load(50, 64)], "lone": [Load(1, 1)], "one_core": SINGLES,
-         "volume": SINGLES, "external": SINGLES, "cluster": SINGLES}
-STEPS = os.environ.get("STEPS", " ".join(LOADS)).replace(",", " ").split()
-CONNS = [int(number) for number in os.environ.get("CONNS", "1 16 64 256").replace(",", " ").split()]
+SINGLES = [Load("1", 256), Load("1", 16)]
+BROWSERS = [*SINGLES, Load("5", 256), Load("5", 16)]
+STEADY = Load("1-5", 256, RATE)
+ALL_STEPS = {"plain": (Plan(), BROWSERS), "enriched": (Plan(enrich=True), BROWSERS),
+             "batches": (Plan(), [Load("50", 64)]), "lone": (Plan(), [Load("1", 1, rate=200, share=0.01)]),
+             "senders": (Plan(), [Load("1", conns, share=0.25, idle=256) for conns in (1, 4, 16)]),
+             "appends": (Plan(), [Load("1", conns, share=0.5, appends=16) for conns in (256, 16)]),
+             **{kind: (Plan(kind), SINGLES) for kind in ("one_core", "volume", "external", "cluster")},
+             **{name: (plan, [STEADY]) for name, plan in REAL_SITES.items()},
+             "site_burst": (REAL_SITES["site"], [Load("1-5", 256)])}
+STEPS = os.environ.get("STEPS", " ".join(ALL_STEPS)).replace(",", " ").split()
+CONNS = [int(number) for number in os.environ.get("CONNS", "1 4 16 64 256").replace(",", " ").split()]
 
 
 class Site:
-    def __init__(self, server: Server, port: int) -> None:
-        self.server, self.port = server, port
+    def __init__(self, installation: Installation) -> None:
+        self.installation = installation
         self.sent = self.accepted = 0
 
-    def measure(self, build: pathlib.Path, load: Load, events: int) -> dict[str, float]:
-        """CPU time counts until the events are delivered and the engine is idle."""
-        server = self.server
-        rate = LONE_PER_S if load.conns == 1 else 0
-        requests = max(load.conns, events // (100 if rate else load.batch))
-        token = server.api("projects/bench")["capture_token"]
-        loop, workers, total = server.loop_seconds(), server.worker_seconds(), server.cpu_seconds()
-        output = run(build / "bench/capture_load", "--port", self.port, "--token", token, "--uuid", "v7", "--browser",
-                     "--batch", load.batch, "--conns", load.conns, "--prepared", requests, "--first", self.sent,
-                     "--identify", 1, "--rate", rate, "--seconds", 3600, "--warmup", 0)
+    def send(self, load: Load, requests: int) -> dict[str, float]:
+        site = self.installation
+        with contextlib.ExitStack() as beside:
+            for _ in range(load.idle):
+                beside.enter_context(socket.create_connection(("127.0.0.1", site.port)))
+            if load.appends:
+                command = [site.build / "bench/load", "--port", site.port, "--conns", load.appends, "--seconds", 3600,
+                           "--prefix", f"b{self.sent}", "--acks", site.data.with_name("acks")]
+                beside.callback(beside.enter_context(subprocess.Popen(list(map(str, command)))).terminate)
+            output = run(site.build / "bench/capture_load", "--port", site.port, "--token", site.token, "--uuid", "v7",
+                         "--browser", "--batch", load.batch, "--conns", load.conns, "--prepared", requests,
+                         "--first", self.sent, "--identify", site.plan.identify, "--rate", load.rate,
+                         *(["--random-arrivals"] if load is STEADY else []), "--seconds", 3600, "--warmup", 0)
         result = {key: float(value) for key, value in re.findall(r"(\w+)=([0-9.]+)", output)}
         if result["errors"]:
             raise RuntimeError(f"requests failed: {output}")
-        server.wait_until_delivered(pause=0.1)
-        server.wait_until("the engine is idle", self.is_idle, pause=0)
-        self.sent += requests * load.batch
+        self.sent += int(result["sent"])
         self.accepted += int(result["accepted"])
-        scale = 1e6 / (requests * load.batch)
-        return {"accepted_per_s": result["events_per_s"], "wait_us": result["p50_us"],
-                "loop_us": (server.loop_seconds() - loop) * scale,
-                "workers_us": (server.worker_seconds() - workers) * scale,
-                "total_us": (server.cpu_seconds() - total) * scale}
+        return result
+
+    def measure(self, load: Load, events: int) -> dict[str, float]:
+        """CPU time counts until the events are delivered and the installation is idle."""
+        site = self.installation
+        batch = statistics.fmean(map(int, load.batch.split("-")))
+        wait_for_idle_machine()
+        before = site.cpu_seconds()
+        result = self.send(load, max(load.conns, int(events * load.share / batch)))
+        site.server.wait_until_delivered(pause=0.1)
+        site.server.wait_until("the installation is idle", self.is_idle, pause=0)
+        costs = {f"{name}_us": (seconds - before[name]) * 1e6 / result["sent"]
+                 for name, seconds in site.cpu_seconds().items()}
+        return {"accepted_per_s": result["events_per_s"], "wait_us": result["p50_us"], "p99_us": result["p99_us"],
+                **costs, "total_us": sum(costs.values())}
 
     def is_idle(self) -> bool:
-        before = self.server.cpu_seconds()
+        site = self.installation
+        before = site.cpu_seconds()["clickhouse"]
         time.sleep(0.25)
-        return self.server.cpu_seconds() - before < 0.035
+        return site.cpu_seconds()["clickhouse"] - before < 0.035
 
 
-@contextlib.contextmanager
-def one_core() -> Iterator[None]:
-    """Processes that start meanwhile stay on that core."""
-    cores = os.sched_getaffinity(0)
-    os.sched_setaffinity(0, {min(cores)})
-    try:
-        yield
-    finally:
-        os.sched_setaffinity(0, cores)
+def summary(rounds: list[dict[str, float]]) -> dict[str, float]:
+    """Merges fall into some rounds only, so the figures that include them are means."""
+    def middle(key: str) -> float:
+        average = statistics.fmean if key in ("clickhouse_us", "total_us") else statistics.median
+        return float(average([r[key] for r in rounds]))
+
+    return {key: middle(key) for key in rounds[0]}
 
 
-def start_cluster(stack: contextlib.ExitStack, program: str, data: pathlib.Path) -> Site:
-    postgres = stack.enter_context(Postgres("shared_buffers = 256MB\nmax_wal_size = 4GB", wal_mib=16))
-    clickhouse = stack.enter_context(clickhouse_beside(data))
-    node = Node(program, data, postgres.flags("bench"))
-    node.adopt_with_project("bench", "--clickhouse-url", clickhouse.url)
-    node.flags += ["--takeover-settle-ms", "0"]
-    process = stack.enter_context(node.running())
-    node.wait_until_active()
-    stack.enter_context(node.standby("standby").running())
-    return Site(ExternalServer(Server(process, data), clickhouse), node.port)
-
-
-def start_site(stack: contextlib.ExitStack, build: pathlib.Path, program: str, step: str) -> Site:
-    data = stack.enter_context(data_directory(build)).resolve()
-    if step == "cluster":
-        return start_cluster(stack, program, data)
-    if step == "volume":
-        data = stack.enter_context(slow_volume(build, data.parent)) / "data"
-    port = free_port()
-    start = serve_external if step == "external" else serve
-    with one_core() if step == "one_core" else contextlib.nullcontext():
-        server = stack.enter_context(start(build, data, "--listen", f"127.0.0.1:{port}", program=program))
-    server.api("projects", {"id": "bench"})
-    if step == "enriched":
-        run(program, "project", "set", "bench", "--enrich", "--data", data)
-    return Site(server, port)
-
-
-def compare(build: pathlib.Path, sites: dict[str, Site], load: Load, label: str) -> None:
-    rounds = [{name: sites[name].measure(build, load, EVENTS) for name in sorted(sites, reverse=number % 2 == 1)}
+def compare(sites: dict[str, Site], load: Load, label: str) -> None:
+    rounds = [{name: sites[name].measure(load, EVENTS) for name in sorted(sites, reverse=number % 2 == 1)}
               for number in range(ROUNDS)]
-    for name in sites:  # merges fall into some rounds only
-        total = statistics.fmean(r[name]["total_us"] for r in rounds)
-        for r in rounds:
-            r[name]["total_us"] = total
-        print(label, name, *(f"{key}={statistics.median(r[name][key] for r in rounds):.0f}" for key in rounds[0][name]))
+    summaries = {name: summary([r[name] for r in rounds]) for name in sites}
+    for name, figures in summaries.items():
+        print(label, name, *(f"{key}={value:.0f}" for key, value in figures.items()))
     if "baseline" in sites:
         ratios = {key: sorted(r["this"][key] / r["baseline"][key] for r in rounds)
                   for key in ("accepted_per_s", "wait_us", "loop_us", "total_us")}
         print(label, "ratio", *(f"{key}={statistics.median(values):.2f} [{values[0]:.2f}..{values[-1]:.2f}]"
-                                for key, values in ratios.items()))
+                                for key, values in ratios.items()),
+              f"mean_total_us={summaries['this']['total_us'] / summaries['baseline']['total_us']:.2f}")
     sys.stdout.flush()
 
 
 def run_step(build: pathlib.Path, programs: dict[str, str], step: str) -> None:
+    plan, loads = ALL_STEPS[step]
     with contextlib.ExitStack() as stack:
-        sites = {name: start_site(stack, build, program, step) for name, program in programs.items()}
+        sites = {name: Site(Installation(stack, build, program, plan)) for name, program in programs.items()}
         for site in sites.values():
-            site.measure(build, Load(5, 256), EVENTS // 3)  # grows the WAL and the caches
-        for load in LOADS[step]:
+            site.measure(Load("5", 256), EVENTS // 3)  # grows the WAL and the caches
+        for load in loads:
             if load.conns in CONNS:
-                compare(build, sites, load, f"{step} batch={load.batch} conns={load.conns}")
+                compare(sites, load, f"{step} {load.label()}")
         for site in sites.values():
-            stored = int(site.server.sql("SELECT count() FROM tallyman.events_v2 FINAL WHERE project = 'bench'"))
-            if stored != site.accepted:
-                raise RuntimeError(f"{site.accepted} events were acknowledged, but {stored} are stored")
+            site.installation.check_stored(site.accepted)
 
 
 def main(build: pathlib.Path) -> None:
-    if not set(STEPS) <= set(LOADS):
-        raise SystemExit(f"STEPS may name {', '.join(LOADS)}")
+    if not set(STEPS) <= set(ALL_STEPS):
+        raise SystemExit(f"STEPS may name {', '.join(ALL_STEPS)}")
     programs = {"this": os.environ.get("TALLYMAN", str(build / "tallyman"))}
     if "BASELINE" in os.environ:
         programs["baseline"] = os.environ["BASELINE"]

@@ -18,6 +18,8 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterator
 
+from bench.peers.idle_machine import wait_for_idle_machine
+
 SMOKE = os.environ.get("SMOKE", "0") != "0"
 RECEIPTS = int(os.environ.get("RECEIPTS", 10_000 if SMOKE else 800_000))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 3))
@@ -49,6 +51,7 @@ class Server:
         with subprocess.Popen([*command, *flags], stderr=subprocess.DEVNULL) as process:
             try:
                 wait_for(lambda: self.metric("sink_connected"))
+                wait_for_idle_machine()
                 yield
             finally:
                 process.terminate()

@@ -4,9 +4,10 @@
   python3 -m bench.workloads.run BUILD append|append_batch
 
 Settings come from the environment: ROUNDS, SECONDS, WARMUP, CONNS, BATCHES, PEERS, UNPINNED, SMOKE,
-DATA (scripts/bench explains them).
+DATA, BASELINE, VOLUME (scripts/bench explains them).
 """
 
+import contextlib
 import datetime
 import os
 import pathlib
@@ -15,8 +16,10 @@ import signal
 import statistics
 import subprocess
 import sys
+import tempfile
 
 from bench.peers import peers as p
+from bench.peers.slow_volume import slow_volume
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 WORKLOADS = {
@@ -54,6 +57,8 @@ class Run:
         self.batches = setting("BATCHES", batches, words(int))
         self.unpinned = setting("UNPINNED", [] if smoke else what["conns"][-2:-1], words(int))
         default = [name for name in what["peers"] if not (smoke and name == "postgres")]
+        if "BASELINE" in os.environ:
+            default.insert(1, "baseline")
         self.peers = setting("PEERS", default, words(str))
         data = setting("DATA", str(pathlib.Path(build) / "bench-data"), str)
         self.data = pathlib.Path(data).resolve() / "tallyman-bench"  # removed before and after the run
@@ -261,17 +266,24 @@ def main_of(make, measure):
 
 def measure_widths(run):
     for batch in run.batches:
-        for conns in run.conns:
-            measure_width(run, batch, conns, pinned=True)
         for conns in run.unpinned:
             measure_width(run, batch, conns, pinned=False)
+        for conns in run.conns:
+            measure_width(run, batch, conns, pinned=True)
 
 
 def main():
     if len(sys.argv) != 3 or sys.argv[2] not in WORKLOADS:
         print(f"usage: python3 -m bench.workloads.run BUILD {'|'.join(WORKLOADS)}", file=sys.stderr)
         return 2
-    return protocol(Run(sys.argv[1], sys.argv[2]), measure_widths)
+    run = Run(sys.argv[1], sys.argv[2])
+    with contextlib.ExitStack() as stack:
+        if setting("VOLUME", 0, int):
+            run.data.parent.mkdir(parents=True, exist_ok=True)
+            folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=run.data.parent)))
+            folder.chmod(0o755)
+            run.data = stack.enter_context(slow_volume(pathlib.Path(run.build), folder)) / run.data.name
+        return protocol(run, measure_widths)
 
 
 if __name__ == "__main__":

@@ -6,24 +6,26 @@ scripts/bench lists the settings, and bench/README.md describes the method.
 """
 
 import concurrent.futures
+import contextlib
 import datetime
 import os
 import pathlib
 import re
-import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from typing import NamedTuple
 
-from bench.peers.engine_server import Server, serve
+from bench.peers.engine_server import Server
+from bench.peers.idle_machine import wait_for_idle_machine
+from bench.peers.installations import REAL_SITES, Installation, Plan
 
 SMOKE = os.environ.get("SMOKE", "0") != "0"
 SECONDS = float(os.environ.get("SECONDS", 4 if SMOKE else 10))
 RATE = int(os.environ.get("RATE", 500 if SMOKE else 10_000))
 BATCH = int(os.environ.get("BATCH", 1))
+SITE = os.environ.get("SITE", "")
 TRIALS = int(os.environ.get("TRIALS", 2 if SMOKE else 5))
 BACKLOG_SECONDS_MAX = 20  # a trial with a longer queue has failed, and ends early
 
@@ -49,7 +51,8 @@ def probe_delays(server: Server, load: subprocess.Popen[str]) -> list[float]:
     return delays
 
 
-def observe(server: Server, command: list[str], rate: int) -> Trial:
+def observe(site: Installation, command: list[str], rate: int) -> Trial:
+    server, before = site.server, site.cpu_seconds()
     depths, memory = [], 0
     with (concurrent.futures.ThreadPoolExecutor(1) as pool,
           subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as load):
@@ -69,35 +72,41 @@ def observe(server: Server, command: list[str], rate: int) -> Trial:
         raise RuntimeError(f"the load generator failed: {output}")
     delays = probes.result()
     server.wait_until_delivered()
-    server.check_count(int(result["accepted"]) + len(delays))
+    costs = " ".join(f"{name}_us={(seconds - before[name]) * 1e6 / result['sent']:.0f}"
+                     for name, seconds in site.cpu_seconds().items())
+    site.check_stored(int(result["accepted"]) + len(delays))
     third = len(depths) // 3
     growth = statistics.median(depths[-third:]) - statistics.median(depths[:third])
     return Trial(growth <= rate * max(0.25, SECONDS / 300) and result["events_per_s"] >= 0.98 * rate,
                  f"offered={rate} events_per_s={result['events_per_s']:.0f} queue_growth={growth:.0f} "
                  f"queue_max={max(depths)} delay_median_s={statistics.median(delays):.2f} "
-                 f"delay_max_s={max(delays):.2f} memory_peak_mib={memory >> 20}")
+                 f"delay_max_s={max(delays):.2f} memory_peak_mib={memory >> 20} "
+                 f"wait_us={result['p50_us']:.0f} {costs}")
 
 
 def run_trial(build: pathlib.Path, rate: int) -> Trial:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = str(listener.getsockname()[1])
-    root = pathlib.Path(os.environ.get("DATA", build / "bench-data"))
-    root.mkdir(parents=True, exist_ok=True)
-    with (tempfile.TemporaryDirectory(dir=root) as path,
-          serve(build, pathlib.Path(path) / "data", "--listen", f"127.0.0.1:{port}", "--query-time-ms", "10min",
-                "--queue-events-max", "1000000000", "--queue-bytes-max", "1024GiB") as server):
-        token = server.api("projects", {"id": "bench"})["capture_token"]
+    plan, batch = (REAL_SITES[SITE], "1-5") if SITE else (Plan(identify=0), str(BATCH))
+    mean_batch = statistics.fmean(map(int, batch.split("-")))
+    with contextlib.ExitStack() as stack:
+        site = Installation(stack, build, os.environ.get("TALLYMAN", str(build / "tallyman")), plan,
+                            "--query-time-ms", "10min", "--queue-events-max", "1000000000",
+                            "--queue-bytes-max", "1024GiB")
         shape = ["--conns", "64"]
-        if BATCH < 50:
-            shape = ["--conns", "256", "--browser", "--prepared", str(int(rate * SECONDS / BATCH) + 256)]
-        return observe(server, [str(build / "bench/capture_load"), "--port", port, "--token", token, *shape,
-                                "--batch", str(BATCH),
-                                "--uuid", os.environ.get("UUIDS", "v7"), "--rate", str(rate),
-                                "--seconds", str(SECONDS), "--warmup", "0"], rate)
+        if mean_batch < 50:
+            shape = ["--conns", "256", "--browser", "--prepared", str(int(rate * SECONDS / mean_batch) + 256)]
+        if SITE:
+            shape.append("--random-arrivals")
+        wait_for_idle_machine()
+        return observe(site, [str(build / "bench/capture_load"), "--port", str(site.port), "--token", site.token,
+                              *shape, "--batch", batch, "--identify", str(plan.identify),
+                              "--uuid", os.environ.get("UUIDS", "v7"), "--rate", str(rate),
+                              "--seconds", str(SECONDS), "--warmup", "0"], rate)
 
 
 def main(build: pathlib.Path) -> None:
     """Doubles the rate until a trial fails, then bisects."""
+    if SITE and SITE not in REAL_SITES:
+        raise SystemExit(f"SITE may be {', '.join(REAL_SITES)}")
     rate, low, high, best = RATE, 0, 0, "none"
     for _ in range(TRIALS):
         trial = run_trial(build, rate)

@@ -15,6 +15,7 @@ import sys
 
 from bench.peers import capture_peers as cp
 from bench.peers import peers as p
+from bench.peers.idle_machine import wait_for_idle_machine
 from bench.workloads import run as r
 
 WIDTHS = [1, 16, 64, 256]
@@ -114,6 +115,7 @@ def sqlite_load(run, number, peer, kind):
 def measure(run, number, peer, kind, backwards):
     peer.s.kind = kind
     peer.start()
+    wait_for_idle_machine()
     try:
         if peer.name.startswith("sqlite"):
             sqlite_load(run, number, peer, kind)
