@@ -10,7 +10,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "store/projects/control.h"
-#include "store/sql.h"
+#include "store/sql_parts.h"
 #include "json/read.h"
 
 #define RECORD_BYTES_MAX (1u << 20)
@@ -211,17 +211,23 @@ int64_t retention_end_ms(int64_t verified_at, int64_t retention_ms)
 
 /* ---- local copies ---- */
 
-static const char scan_sql[] =
-    "SELECT p.package_id, p.created_at, d.verified_at IS NOT NULL AND p.purged_at IS NULL,"
-    " (SELECT a.accepted_at FROM package_members m JOIN artifacts a USING (object_id)"
-    " WHERE m.package_id = p.package_id AND m.ordinal = 1 AND p.purged_at IS NULL), d.verified_at,"
-    " iif(p.purged_at IS NULL AND json_valid(p.plan), json_extract(p.plan, '$.retention_ms'), "
-    "NULL),"
-    " p.purge_ms, p.purge_error <> '', p.member_count,"
-    " p.size_bytes * iif(p.packager = '" DELIVERY_MERGEWARC "', 2, 1)"
-    " FROM packages p LEFT JOIN deliveries d USING (package_id)"
-    " WHERE p.project = ?1 AND (p.created_at, p.package_id) > (?2, ?3)"
-    " ORDER BY p.created_at, p.package_id LIMIT ?4";
+SQL_FILE(retention_sql, "src/files/package/retention.sql");
+
+static const struct sql_value scan_values[] = {{"mergewarc", .sql = DELIVERY_MERGEWARC}, {0}};
+static const struct sql_scope parts = {retention_sql, scan_values, NULL};
+
+enum scan_column {
+    SCAN_PACKAGE_ID,
+    SCAN_CREATED_AT,
+    SCAN_IS_VERIFIED_AND_LOCAL,
+    SCAN_ACCEPTED_AT,
+    SCAN_VERIFIED_AT,
+    SCAN_PLANNED_MS,
+    SCAN_PURGE_MS,
+    SCAN_PURGE_FAILED,
+    SCAN_FILES,
+    SCAN_BYTES
+};
 
 struct scan {
     struct local_copy_cursor *cursor;
@@ -238,19 +244,22 @@ static int64_t column_or(struct sqlite3_stmt *row, int column, int64_t fallback)
 static int scan_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct scan *scan = ctx;
-    struct local_copy copy = {.accepted_at = sqlite3_column_int64(row, 3),
-                              .verified_at = sqlite3_column_int64(row, 4),
-                              .planned_ms = column_or(row, 5, -1),
-                              .purge_ms = column_or(row, 6, RETENTION_NEVER),
-                              .failed = sqlite3_column_int(row, 7) != 0,
-                              .files = sqlite3_column_int64(row, 8),
-                              .bytes = sqlite3_column_int64(row, 9)};
+    struct local_copy copy = {.accepted_at = sqlite3_column_int64(row, SCAN_ACCEPTED_AT),
+                              .verified_at = sqlite3_column_int64(row, SCAN_VERIFIED_AT),
+                              .planned_ms = column_or(row, SCAN_PLANNED_MS, -1),
+                              .purge_ms = column_or(row, SCAN_PURGE_MS, RETENTION_NEVER),
+                              .failed = sqlite3_column_int(row, SCAN_PURGE_FAILED) != 0,
+                              .files = sqlite3_column_int64(row, SCAN_FILES),
+                              .bytes = sqlite3_column_int64(row, SCAN_BYTES)};
 
-    delivery_reader_take(copy.package_id, sizeof copy.package_id, db_column(row, 0));
+    delivery_reader_take(copy.package_id, sizeof copy.package_id, db_column(row, SCAN_PACKAGE_ID));
     memcpy(scan->cursor->package_id, copy.package_id, sizeof copy.package_id);
-    scan->cursor->created_at = sqlite3_column_int64(row, 1);
+    scan->cursor->created_at = sqlite3_column_int64(row, SCAN_CREATED_AT);
     scan->cursor->done = false;
-    return sqlite3_column_int(row, 2) != 0 ? scan->visit(scan->ctx, &copy, e) : 0;
+    if (sqlite3_column_int(row, SCAN_IS_VERIFIED_AND_LOCAL) == 0) {
+        return 0;
+    }
+    return scan->visit(scan->ctx, &copy, e);
 }
 
 int local_copies_next(struct sqlite3 *db, const char *project, struct local_copy_cursor *cursor,
@@ -260,10 +269,12 @@ int local_copies_next(struct sqlite3 *db, const char *project, struct local_copy
     struct scan scan = {cursor, visit, ctx};
 
     cursor->done = true;
-    return sql_each(db, scan_sql,
-                    SQL_ARGS(SQL_TEXT(slice_cstr(project)), SQL_INT(after.created_at),
-                             SQL_TEXT(slice_cstr(after.package_id)), SQL_INT(SCAN_PACKAGES)),
-                    scan_row, &scan, e);
+    return sql_parts_each(db, &parts, "{{page of packages}}",
+                          SQL_ARGS(NAMED_TEXT(":project", slice_cstr(project)),
+                                   NAMED_INT(":after_created_at", after.created_at),
+                                   NAMED_TEXT(":after_package_id", slice_cstr(after.package_id)),
+                                   NAMED_INT(":limit", SCAN_PACKAGES)),
+                          scan_row, &scan, e);
 }
 
 struct preview {
