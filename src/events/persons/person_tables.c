@@ -1,15 +1,27 @@
-/* Brings the ClickHouse tables of persons in line with SQLite. The meta value persons_target
- * identifies the tables that hold every unmarked row. It is saved last, so a crash starts over. */
+/* Brings the ClickHouse tables of persons in line with SQLite; person_tables.sql has an example.
+ *
+ * A fingerprint identifies those tables on all shards. The meta value persons_target is the
+ * fingerprint of the tables that hold every unmarked row. It is saved last, so a crash starts over.
+ * Changing that name or the fingerprint's arithmetic would make an upgrade resend all persons. */
 #include "base/hash.h"
 #include "base/log.h"
 #include "events/persons/person_sender.h"
 #include "events/schema/views.h"
 #include "store/persons/persons.h"
 #include "store/projects/project_deletion.h"
+#include "store/sql_parts.h"
 #include "json/read.h"
 
 #define SLICE_ROWS          "2000"
 #define DELETIONS_PER_SLICE 100
+#define PERSON_TABLE_COUNT  2
+#define TABLE_COUNT         (PERSON_TABLE_COUNT + 1) /* with the events table */
+
+SQL_FILE(person_tables_sql, "src/events/persons/person_tables.sql");
+
+static const struct sql_value values[] = {
+    {"project is live", .sql = PROJECT_IS_LIVE("project")}, {"slice rows", .sql = SLICE_ROWS}, {0}};
+static const struct sql_scope parts = {person_tables_sql, values, NULL};
 
 #define CREATE_TABLE(name, definition) \
     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." name definition,
@@ -19,15 +31,6 @@ static const char *const create_tables[] = {PERSON_TABLES(CREATE_TABLE) NULL};
 static const char *const create_events_view[] = {"CREATE DATABASE IF NOT EXISTS q",
                                                  CREATE_VIEW("events", EXTERNAL_EVENTS) NULL};
 static const char *const create_views[] = {PERSON_VIEWS(CREATE_VIEW) NULL};
-
-/* Replicas of one table can have different UUIDs. The guard sets a comment after damage. */
-static const char describe_sql[] =
-    "WITH name != '" EVENTS_TABLE "' AS ours, startsWith(engine, 'Replicated') AS replica "
-    "SELECT countIf(ours) AS tables, countIf(replica) AS replicas, 1 + sumIf(bitShiftRight("
-    "cityHash64(if(replica, engine_full, concat(toString(uuid), comment))), 4), ours) AS target "
-    "FROM system.tables "
-    "WHERE database = '" EVENTS_DATABASE "' AND name IN ('" EVENTS_TABLE "', '" PERSONS_TABLE
-    "', '" PERSON_IDS_TABLE "')";
 
 /* Appends to the script's SQL and sends it, whatever failed before. */
 static int run(struct script *s, const char *sql, struct err *e)
@@ -47,28 +50,36 @@ static int run_all(struct script *s, const char *const *sql, struct err *e)
     return r;
 }
 
-/* Folds the identity of this shard's tables into *target. */
-static int find_tables(struct person_sender *sender, int64_t *target, struct err *e)
+/* Leaves the row in the script's output. */
+static int describe_tables(struct script *s, struct err *e)
+{
+    script_recover(s);
+    sql_expand(&s->sql, "{{describe the tables}}", &parts);
+    return script_send(s) ? 0 : script_error(s, PERSON_TABLES_FAILED, e);
+}
+
+/* Creates this shard's tables if they are missing, and folds their identity into *fingerprint. */
+static int find_tables(struct person_sender *sender, int64_t *fingerprint, struct err *e)
 {
     struct script *s = sender->job->clickhouse;
-    int r = run(s, describe_sql, e);
-    int64_t replicas = script_column(s, "replicas");
+    int r = describe_tables(s, e);
+    int64_t replicated = script_column(s, "replicated_tables");
 
-    if (r == 0 && replicas != 0 && replicas != 3) {
+    if (r == 0 && replicated != 0 && replicated != TABLE_COUNT) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE,
                     "create " PERSONS_TABLE " and " PERSON_IDS_TABLE
                     " as replicated tables if and only if " EVENTS_TABLE " is one");
     }
-    if (r == 0 && script_column(s, "tables") != 2) {
+    if (r == 0 && script_column(s, "person_tables") != PERSON_TABLE_COUNT) {
         sender->has_views = false;
         r = run_all(s, create_tables, e);
-        r = r != 0 ? r : run(s, describe_sql, e);
+        r = r != 0 ? r : describe_tables(s, e);
     }
-    if (r == 0 && script_column(s, "tables") != 2) {
+    if (r == 0 && script_column(s, "person_tables") != PERSON_TABLE_COUNT) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse does not list the person tables");
     }
-    *target =
-        (int64_t)(((uint64_t)*target * 31 + (uint64_t)script_column(s, "target")) & INT64_MAX);
+    uint64_t of_shard = (uint64_t)script_column(s, "fingerprint");
+    *fingerprint = (int64_t)(((uint64_t)*fingerprint * 31 + of_shard) & INT64_MAX);
     return r;
 }
 
@@ -128,21 +139,15 @@ static int adopt_deletions(struct person_sender *sender, struct err *e)
 
 /* ---- sending everything again ---- */
 
+/* The columns of `last rows`. */
+enum { LAST_PERSON, LAST_ID, LAST_COLUMNS };
+
 struct resend {
-    int64_t target;
-    int64_t person, id; /* the last rows that were marked */
-    int64_t end[2];     /* of both tables; later rows are marked when they are added */
+    int64_t fingerprint;
+    int64_t person, id;         /* the last rows that were marked */
+    int64_t last[LAST_COLUMNS]; /* later rows are marked when they are added */
     bool more;
 };
-
-// clang-format off
-static const char mark_sql[] =
-    "REPLACE INTO identity_dirty SELECT * FROM (SELECT version, project, id, 0 FROM persons"
-    "  WHERE id > ?1 AND id <= ?3 AND " PROJECT_IS_LIVE("project") " ORDER BY id LIMIT " SLICE_ROWS
-    ") UNION ALL SELECT * FROM (SELECT version, project, 0, id FROM person_ids"
-    "  WHERE id > ?2 AND id <= ?4 AND " PROJECT_IS_LIVE("project") " ORDER BY id LIMIT " SLICE_ROWS
-    ") RETURNING person, id";
-// clang-format on
 
 static int advance(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
@@ -161,15 +166,17 @@ static int mark_slice(void *ctx, struct store *s, struct err *e)
     struct resend *at = ctx;
 
     at->more = false;
-    int r = sql_each(
-        store_db(s), mark_sql,
-        SQL_ARGS(SQL_INT(at->person), SQL_INT(at->id), SQL_INT(at->end[0]), SQL_INT(at->end[1])),
-        advance, at, e);
+    int r = sql_parts_each(store_db(s), &parts, "{{mark a slice}}",
+                           SQL_ARGS(NAMED_INT(":after_person", at->person),
+                                    NAMED_INT(":last_person", at->last[LAST_PERSON]),
+                                    NAMED_INT(":after_id", at->id),
+                                    NAMED_INT(":last_id", at->last[LAST_ID])),
+                           advance, at, e);
     if (r != 0 || at->more) {
         return r;
     }
     return sql_run(store_db(s), "REPLACE INTO meta(name, value) VALUES('persons_target', ?1)",
-                   SQL_ARGS(SQL_INT(at->target)), e);
+                   SQL_ARGS(SQL_INT(at->fingerprint)), e);
 }
 
 int person_tables_check(struct person_sender *sender, struct err *e)
@@ -182,13 +189,13 @@ int person_tables_check(struct person_sender *sender, struct err *e)
 
     sender->adopted = true;
     FOR_EACH_SHARD (s, r == 0) {
-        r = find_tables(sender, &resend.target, e);
+        r = find_tables(sender, &resend.fingerprint, e);
         sender->adopted = sender->adopted && script_is_adopted(s);
     }
-    /* Deleted persons are not sent to tables that are not adopted. Those count as another target,
-     * so that adopting them sends all persons again. */
+    /* Deleted persons are not sent to tables that are not adopted. Those get another
+     * fingerprint, so that adopting them sends all persons again. */
     if (!sender->adopted) {
-        resend.target ^= 1;
+        resend.fingerprint ^= 1;
     }
     if (r == 0 && !s->target->embedded && s->target->shards == NULL && !sender->has_views) {
         /* Event delivery may not have created these yet, or an operator may own them. */
@@ -200,17 +207,14 @@ int person_tables_check(struct person_sender *sender, struct err *e)
         }
         script_recover(s);
     }
-    if (r != 0 || resend.target == known) {
+    if (r != 0 || resend.fingerprint == known) {
         return r;
     }
     FOR_EACH_SHARD (s, r == 0 && sender->adopted) {
         r = adopt_deletions(sender, e);
     }
-    r = r != 0
-            ? r
-            : sql_numbers(sender->job->db,
-                          "SELECT (SELECT max(id) FROM persons), (SELECT max(id) FROM person_ids)",
-                          NULL, resend.end, e);
+    r = r != 0 ? r
+               : sql_parts_numbers(sender->job->db, &parts, "{{last rows}}", NULL, resend.last, e);
     while (r == 0 && resend.more) {
         r = worker_commit(sender->job->worker, mark_slice, &resend, e);
     }
