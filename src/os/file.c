@@ -1,4 +1,5 @@
-/* Built from the calls of os.h, so that tests can inject a fault at every step. */
+/* Built from the calls of os.h, so that tests can inject faults. os_copy_to_memory and the two
+ * _unhooked functions call the system directly. */
 #include "os/file.h"
 
 #include <errno.h>
