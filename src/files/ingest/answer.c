@@ -41,8 +41,6 @@ void outcome_broken(struct outcome *out, const char *id, const struct err *e, co
     }
 }
 
-#define REFUSAL_LISTED_NS (UINT64_C(600) * 1000000000)
-
 static const struct problem_kind reservation_refused = {
     .code = "uploads_no_space",
     .title = "An upload was refused for lack of disk space",
@@ -53,7 +51,7 @@ void outcome_no_room(struct outcome *out, const char *id, const struct err *e)
 {
     if (e->code == ERR_LOW_SPACE || e->code == ERR_MAX_SIZE_EXCEEDED) {
         problem_raise_until(&reservation_refused, "upload reservations", e->text,
-                            os_clock_mono_ns() + REFUSAL_LISTED_NS);
+                            os_clock_mono_ns() + ROOM_REFUSAL_LISTED_NS);
         if (e->code == ERR_LOW_SPACE) {
             outcome_low_space(out, e->text);
         } else {

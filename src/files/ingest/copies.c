@@ -144,8 +144,10 @@ static int count_waiting(void *ctx, struct sqlite3_stmt *row, struct err *e)
     } else {
         c->sum.remainder_bytes += (1 + copies) * size + ROOM_OTHER_BYTES;
         c->sum.remainder_inodes += files * ROOM_INODES;
-        if (size > c->sum.largest_remainder) {
+        if (size >= c->sum.largest_remainder) {
             c->sum.largest_remainder = size;
+            c->sum.largest_target = s.target;
+            memcpy(c->sum.largest_project, s.project, sizeof s.project);
         }
     }
     return check_stop(c, e);

@@ -22,6 +22,7 @@
 
 #include "base/ensure.h"
 #include "base/metrics.h"
+#include "base/problem.h"
 #include "base/thread.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -31,6 +32,15 @@
 #define DEFAULT_PART   20 /* of the file system: 5 % */
 #define DEFAULT_INODES 10000
 #define NAME_MAX_      (UPLOAD_PROJECT_MAX + 2)
+#define ZFS_MAGIC      0x2FC12FC1
+
+static const struct problem_kind remainder_blocks = {
+    .code = "uploads_no_space",
+    .title = "Files that wait for a merge hold the space that an upload needs",
+    .remedy = "Free space, or lower the project's `package_target` and trigger with `tallyman "
+              "project set PROJECT --package-target SIZE --package-trigger SIZE`. The space "
+              "returns when the packages are delivered and their retention ends. This clears ten "
+              "minutes after the files last blocked an upload."};
 
 /* What one project, or one address, is promised. */
 struct room_share {
@@ -147,6 +157,18 @@ static uint64_t missing_inodes(const struct room *r, const struct os_disk *disk,
     return disk->inodes > 0 ? excess(needed, disk->free_inodes) : 0;
 }
 
+/* Only in the status: the refused client may belong to another project. */
+static void report_remainder(const struct room_pending *files)
+{
+    char detail[sizeof((struct problem){0}).detail];
+
+    (void)snprintf(
+        detail, sizeof detail, "%llu bytes of files wait to fill its package_target of %llu bytes",
+        (unsigned long long)files->largest_remainder, (unsigned long long)files->largest_target);
+    problem_raise_until(&remainder_blocks, files->largest_project, detail,
+                        os_clock_mono_ns() + ROOM_REFUSAL_LISTED_NS);
+}
+
 /* An undersized package can be permanent, so one is requested only if remainders keep a refused
  * upload out and nothing else will make room. Other uploads' reservations are left out, because
  * those uploads may yet fill the package. */
@@ -167,8 +189,9 @@ static void decide_flush(struct room *r)
 
     if ((bytes == 0 && inodes == 0) || client_left) {
         r->wanted_bytes = 0;
-    } else if (blocked && !may_clear) {
-        r->flush_bytes = files->largest_remainder;
+    } else if (blocked) {
+        report_remainder(files);
+        r->flush_bytes = may_clear ? 0 : files->largest_remainder;
     }
 }
 
@@ -369,6 +392,9 @@ static uint64_t preallocated_bytes(const struct room *r, const struct os_disk *d
 static int check_capacity(const struct room *r, const struct os_disk *disk, uint64_t bytes,
                           struct err *e)
 {
+    if (disk->kind == ZFS_MAGIC) { /* snapshots and other datasets shrink its size for a while */
+        return 0;
+    }
     uint64_t capacity = excess(disk->bytes - preallocated_bytes(r, disk),
                                disk->root_bytes + room_floor(r->min_free_bytes, disk->bytes));
     if (bytes <= capacity || capacity == 0) { /* a server that admits nothing has no size limit */

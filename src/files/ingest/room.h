@@ -30,6 +30,8 @@
 /* What an upload needs beside its bytes: its description, state and receipt, plan and manifest. */
 #define ROOM_OTHER_BYTES UINT64_C(32768)
 #define ROOM_INODES      8
+/* How long the status lists a refusal. */
+#define ROOM_REFUSAL_LISTED_NS (UINT64_C(600) * 1000000000)
 
 struct room_promise;
 struct room_share;
@@ -40,9 +42,11 @@ LIST_HEAD(room_shares, room_share);
 /* The space of accepted files. A remainder is a project's files that wait for a merge and are too
  * few to fill a package. */
 struct room_pending {
-    uint64_t bytes, inodes;                     /* what their copies still need */
-    uint64_t remainder_bytes, remainder_inodes; /* what remainders hold, with their copies */
-    uint64_t largest_remainder;                 /* the size of its files */
+    uint64_t bytes, inodes;                       /* what their copies still need */
+    uint64_t remainder_bytes, remainder_inodes;   /* what remainders hold, with their copies */
+    uint64_t largest_remainder;                   /* the size of its files */
+    char largest_project[UPLOAD_PROJECT_MAX + 1]; /* whose it is */
+    uint64_t largest_target;                      /* that project's package_target */
     uint64_t outgoing_bytes; /* the most that deliveries and retentions will free by themselves */
 };
 
@@ -90,7 +94,8 @@ uint64_t room_floor(uint64_t min_free_bytes, uint64_t disk_bytes);
 /* The inodes that are to stay free on it. */
 uint64_t room_least_inodes(uint64_t inodes);
 
-/* ERR_MAX_SIZE_EXCEEDED if an upload that needs `bytes` in all would not fit on the empty disk. */
+/* ERR_MAX_SIZE_EXCEEDED if an upload that needs `bytes` in all would not fit on the empty disk.
+ * Never on ZFS, whose size changes with the rest of its pool. */
 int room_check_capacity(const struct room *r, uint64_t bytes, struct err *e) MUST_CHECK;
 /* Promises `bytes` to an upload that has no id yet; whoever holds *out tells how it goes on.
  * ERR_LOW_SPACE: e->text says what is short. ERR_MAX_SIZE_EXCEEDED: it can never fit.

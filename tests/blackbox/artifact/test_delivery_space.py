@@ -216,6 +216,29 @@ def test_remainders_wait_while_a_delivery_or_a_retention_will_make_room(site):
     wait_for(lambda: remainders(site) == {busy: 1, other: 2})
 
 
+def test_the_status_names_a_remainder_that_blocks_uploads_and_its_remedy_works(site):
+    def listed():
+        return [one for one in site.status()["problems"]
+                if one["code"] == "uploads_no_space" and "package_target" in one["detail"]]
+
+    crew = site.project(*merging("64MiB"), "--retention", "1s", local=False)
+    other = site.project("--retention", "30d", local=False)
+    site.cli("sinks", "resume")
+    site.wait_delivered(site.upload(other, 3))  # the space that it will free keeps the remainder waiting
+    site.leave(20)
+    ids = [site.upload(crew, 3) for _ in range(3)]
+    assert remainders_after_refusal(site, other, 30, {crew: 3}) == {crew: 3} and not listed()  # too large in any case
+    assert remainders_after_refusal(site, other, 4, {crew: 3}) == {crew: 3}
+    problem, = listed()
+    assert problem["subject"] == crew and f"package_target of {64 * MIB} bytes" in problem["detail"]
+    refusal = site.server.request("POST", f"/files/?project={other}", b"", {**TUS, "Upload-Length": str(4 * MIB)})
+    assert refusal.status == 429 and crew not in refusal.body.decode()
+    command = re.search("`tallyman (.*?)`", problem["remedy"])[1]
+    site.cli(*command.replace("PROJECT", crew).replace("SIZE", "4MiB").split())
+    wait_for(lambda: sum(map(site.is_delivered, ids)) == 2)
+    wait_for(lambda: site.upload(other, 4))
+
+
 def test_a_remainder_that_holds_the_last_inodes_is_sent_early(site):
     project = site.project(*merging(), "--retention", "1s", local=False)
     site.leave(60)
@@ -229,7 +252,8 @@ def test_a_remainder_that_holds_the_last_inodes_is_sent_early(site):
         assert site.server.request("DELETE", f"/files/{id}", headers=TUS).status == 204
         (site.disk / id).touch()
     (site.disk / "one more").touch()  # in case a temporary file caused that refusal
-    assert not site.begin(project, 0.001) and "inodes" in site.problems()["uploads_no_space"]
+    assert not site.begin(project, 0.001)
+    assert any(one["code"] == "uploads_no_space" and "inodes" in one["detail"] for one in site.status()["problems"])
     site.wait_delivered(*ids)
     wait_for(lambda: site.upload(project, 0.001), site.problems)
 

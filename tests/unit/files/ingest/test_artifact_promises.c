@@ -467,6 +467,24 @@ static void test_t23_creations_and_appends(void **state)
     kit_free(k);
 }
 
+/* Snapshots and other datasets shrink the size that ZFS reports, so only a setting limits a file. */
+static void test_zfs_never_refuses_an_upload_for_its_own_size(void **state)
+{
+    struct artifact_options options = kit_options();
+    struct err e;
+    (void)state;
+    options.upload_bytes_max = 3000 * MIB;
+    struct kit *k = kit_new_with(&options, NULL);
+    assert_int_equal(create_by_tus(k, 2000 * MIB), 413);
+    (void)pthread_mutex_lock(&facts);
+    disk.kind = 0x2FC12FC1;
+    (void)pthread_mutex_unlock(&facts);
+    assert_int_equal(create_by_tus(k, 2000 * MIB), 429);
+    assert_int_equal(room_check_capacity(&k->artifact->room, 2000 * MIB, &e), 0);
+    assert_int_equal(create_by_tus(k, 3000 * MIB + 1), 413);
+    kit_free(k);
+}
+
 /* The whole file in one request: refused unread, accepted, or refused with nothing left of it. */
 static void test_creations_with_their_file(void **state)
 {
@@ -651,6 +669,7 @@ int main(void)
         T(test_promises_are_bounded),
         T(test_the_number_of_promises_is_shared),
         T(test_t23_creations_and_appends),
+        T(test_zfs_never_refuses_an_upload_for_its_own_size),
         T(test_creations_with_their_file),
         T(test_a_start_promises_again),
         T(test_a_start_does_not_promise_what_has_ended),
