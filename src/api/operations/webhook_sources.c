@@ -5,6 +5,8 @@
 #include "api/operations/sources_input.h"
 #include "base/text.h"
 #include "history/ingest/parse.h"
+#include "history/journal/erasure.h"
+#include "history/journal/lifecycle.h"
 #include "pipeline/source.h"
 
 #define NAME_SHOWN_BYTES 128
@@ -71,17 +73,41 @@ static bool can_name_a_stream(struct slice name)
     return parse_valid_name(name);
 }
 
-static void warn_of_name(struct call *call, struct slice name)
+/* The source `system` may be named whatever the limit, which hides all but its erasures. */
+static bool is_hidden_system_stream(struct slice limit, struct slice name)
+{
+    struct slice system = SLICE(LIFECYCLE_SYSTEM);
+
+    if (!text_has(name, "/") || !slice_eq(text_take_until(&name, '/'), system)) {
+        return false;
+    }
+    return !sources_show(limit, system, name);
+}
+
+/* Returns false if the name can match. */
+static bool warn_of_name(struct call *call, struct slice limit, struct slice name)
 {
     char text[NAME_SHOWN_BYTES + 256];
+    struct slice shown = text_shorten(name, NAME_SHOWN_BYTES);
 
-    name = text_shorten(name, NAME_SHOWN_BYTES);
-    (void)snprintf(text, sizeof text,
-                   "no stream can have the name \"%.*s\", so it matches nothing. A name is an "
-                   "exact STREAM or SOURCE/STREAM of a-z, 0-9, _, . and -. To send whole sources, "
-                   "create a webhook with sources (--sources)",
-                   (int)name.len, name.ptr);
+    if (!can_name_a_stream(name)) {
+        (void)snprintf(
+            text, sizeof text,
+            "no stream can have the name \"%.*s\", so it matches nothing. A name is an "
+            "exact STREAM or SOURCE/STREAM of a-z, 0-9, _, . and -. To send whole sources, "
+            "create a webhook with sources (--sources)",
+            (int)shown.len, shown.ptr);
+    } else if (is_hidden_system_stream(limit, name)) {
+        (void)snprintf(text, sizeof text,
+                       "the name \"%.*s\" matches nothing, because a webhook with sources gets "
+                       "only " ERASURE_STREAM " from the source " LIFECYCLE_SYSTEM
+                       ". To send that stream, create a webhook without sources (--sources)",
+                       (int)shown.len, shown.ptr);
+    } else {
+        return false;
+    }
     jw_cstr(call->out, "warning", text);
+    return true;
 }
 
 static int check_source_of_name(struct slice limit, struct slice name, struct err *e)
@@ -98,7 +124,7 @@ static int check_source_of_name(struct slice limit, struct slice name, struct er
 }
 
 /* A name with another source would silently match nothing. So would one that no stream can have,
- * but for compatibility the first of those only gets a warning. */
+ * or a hidden system stream, but for compatibility the first of those only gets a warning. */
 int webhook_check_names(struct call *call, struct err *e)
 {
     const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
@@ -109,8 +135,7 @@ int webhook_check_names(struct call *call, struct err *e)
 
     for (struct slice name; r == 0 && json_next_element(&it, &name);) {
         r = call_unescape(call, name, &name, e);
-        if (r == 0 && may_warn && !can_name_a_stream(name)) {
-            warn_of_name(call, name);
+        if (r == 0 && may_warn && warn_of_name(call, limit, name)) {
             may_warn = false;
         }
         if (r == 0 && text_has(name, "/")) {

@@ -102,3 +102,19 @@ def test_a_name_that_no_stream_can_have_is_accepted_with_a_warning(start, receiv
         assert updated["names"] == ["orders", name, "*"] and f'the name "{name[:50]}' in updated["warning"]
     assert "warning" not in hook.update(names=["orders", "shop/order-1", "system/tallyman.erasures"])
     assert "warning" not in Hook(client, receiver.url).update(names=["Order Completed"])
+
+
+def test_a_system_stream_that_the_sources_hide_gets_a_warning(start, receiver):
+    server = start()
+    client, retirements = Client(server), "system/groundhog.source_lifecycle"
+    wide = Hook(client, receiver.url, source="history")
+    assert "warning" not in wide.update(names=[retirements])
+    wide.do("pause")
+    hook = Hook(client, receiver.url, source="history", sources=["shop"])
+    assert "warning" not in hook.update(names=["system", "shop/groundhog.source_lifecycle", "system/tallyman.erasures"])
+    updated = hook.update(names=["orders", retirements, "tallyman.erasures"])
+    assert f'"{retirements}" matches nothing' in updated["warning"]
+    fill(server)
+    server.cli("retire", "shop", "--yes", check=0)
+    server.cli("erase", "--source", "shop", "--record-key", "k0", "--yes", check=0)
+    assert received(receiver, 2) == ["shop/orders", "system/tallyman.erasures"]
