@@ -12,13 +12,14 @@ import os
 import sqlite3
 import sys
 import urllib.error
+import urllib.parse
 import urllib.request
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS jobs(name TEXT PRIMARY KEY, object_id TEXT NOT NULL UNIQUE);
 CREATE TABLE IF NOT EXISTS outbox(object_id TEXT PRIMARY KEY);
 """
-CONFIRMED = {"released", "already_released", "archived"}
+CONFIRMED = {"released", "already_released", "archived", "deleted"}
 
 
 def retire(db: sqlite3.Connection, job: str) -> None:
@@ -28,6 +29,18 @@ def retire(db: sqlite3.Connection, job: str) -> None:
             sys.exit(f"there is no job {job!r}")
 
 
+def is_deleted(url: str, object_id: str) -> bool:
+    """A deleted file has no record to release. Any other unknown file may be another server's or project's."""
+    path = f"/api/v1/artifacts/{urllib.parse.quote(object_id, safe='')}"
+    try:
+        with urllib.request.urlopen(url + path, timeout=60) as response:
+            return json.load(response).get("deleted_at") is not None
+    except urllib.error.HTTPError as error:
+        if error.code >= 500:
+            raise
+        return False
+
+
 def flush(db: sqlite3.Connection, url: str, token: str) -> None:
     """Sends each row once. Files that are not verified yet, or unknown, stay for the next run."""
     headers = {"Content-Type": "application/json", "Authorization": f"Bearer {token}"}
@@ -35,12 +48,19 @@ def flush(db: sqlite3.Connection, url: str, token: str) -> None:
     ids = [""]
     while ids := [row[0] for row in db.execute(batch, (ids[-1],))]:
         body = json.dumps({"object_ids": ids}).encode()
-        request = urllib.request.Request(f"{url.rstrip('/')}/api/v1/releases", body, headers)
-        with urllib.request.urlopen(request, timeout=60) as response, db:
-            for result in json.load(response)["results"]:
-                print(result["object_id"], result["status"])
-                if result["status"] in CONFIRMED:
-                    db.execute("DELETE FROM outbox WHERE object_id = ?", (result["object_id"],))
+        request = urllib.request.Request(f"{url}/api/v1/releases", body, headers)
+        with urllib.request.urlopen(request, timeout=60) as response:
+            results = json.load(response)["results"]
+        confirmed = []
+        for result in results:
+            object_id, status = result["object_id"], result["status"]
+            if status == "unknown" and is_deleted(url, object_id):
+                status = "deleted"
+            print(object_id, status)
+            if status in CONFIRMED:
+                confirmed.append((object_id,))
+        with db:
+            db.executemany("DELETE FROM outbox WHERE object_id = ?", confirmed)
 
 
 def main() -> None:
@@ -61,7 +81,8 @@ def main() -> None:
     elif args.command == "retire":
         retire(db, args.job)
     else:
-        flush(db, args.url, os.environ.get("RELEASE_KEY") or sys.exit("set RELEASE_KEY to an artifacts:release key"))
+        token = os.environ.get("RELEASE_KEY") or sys.exit("set RELEASE_KEY to an artifacts:release key")
+        flush(db, args.url.rstrip("/"), token)
 
 
 if __name__ == "__main__":

@@ -94,15 +94,17 @@ export function backend({ tallymanUrl, project, key, webhookSecret, destination,
     response.sendStatus(204);
   });
 
-  /** Returns whether the deletion is complete. It is durable either way. @param {string} id */
+  /** Returns whether the deletion is complete. If not, the sweep repeats it. @param {string} id */
   async function deleteInTallyman(id) {
     // A listed file is unverified only while it is being delivered again, as after a restore.
     const url = `${tallymanUrl}/api/v1/artifacts/${id}?unverified=true`;
     const response = await fetch(url, { method: "DELETE", headers: authorization });
     const body = await response.text();
     // A server that was restored from an older backup may not know the file.
-    if (![202, 204, 404].includes(response.status)) throw new Error(`Tallyman responded with ${response.status}: ${body}`);
-    return response.status !== 202;
+    if ([204, 404].includes(response.status)) return true;
+    // 429 means that too many deletions are waiting, as during a long backup.
+    if ([202, 429].includes(response.status)) return false;
+    throw new Error(`Tallyman responded with ${response.status}: ${body}`);
   }
 
   /** @param {string} path */

@@ -185,6 +185,28 @@ standalone('example application: a deletion works during a backup, and is repeat
   await Promise.all([page.close(), app.stop()])
 }, { pool: POOL })
 
+standalone('example application: a deletion works while too many others are waiting', async (world) => {
+  const app = await App.open(world)
+  const page = await app.signIn(1)
+  const photo = app.file('a.png', 100)
+  await choose(page, photo)
+  const id = await checkDownload(page, photo)
+
+  // Temporary names count towards the limit of waiting requests, and stay for an hour.
+  const requests = `${app.dir}/tallyman/requests`
+  const waiting = Array.from({ length: 1000 }, (_, n) => `${requests}/.${String(n).padStart(32, '0')}.delete`)
+  fs.mkdirSync(requests, { recursive: true })
+  for (const path of waiting) fs.writeFileSync(path, '{}\n')
+  assert.throws(() => app.cli('artifact', 'delete', id, '--yes', '--retry', '0'), /wait for a running backup/)
+  assert.equal(await statusOf(page, 'DELETE', `/users/1/files/${id}`), 204)
+  assert.equal(await statusOf(page, 'GET', `/users/1/files/${id}`), 404)
+  assert.deepEqual(app.copies(1, id), [id])
+
+  for (const path of waiting) fs.rmSync(path)
+  await until('all copies are gone', () => app.copies(1, id).length === 0)
+  await Promise.all([page.close(), app.stop()])
+}, { pool: POOL })
+
 standalone('example application: the page survives being offline, and confirms an upload before its delivery', async (world) => {
   const app = await App.open(world)
   const page = await app.signIn(1)

@@ -131,8 +131,9 @@ int request_put(const char *data, const struct request *request, struct err *e)
         r = request->ignores_limit ? 0 : os_list(folder, count_one, &n);
         if (r != 0) {
             return r > 0 ? err_set(e, ERR_OVERLOADED,
-                                   "too many requests are pending; check that tallyman deliver is "
-                                   "running")
+                                   "too many requests are pending; deletions wait for a running "
+                                   "backup or verify, so retry after it, or check that tallyman "
+                                   "deliver is running")
                          : err_os(e, r, "list", folder);
         }
         r = write_temp(temp, e);

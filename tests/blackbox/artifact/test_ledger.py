@@ -290,3 +290,11 @@ def test_the_example_coordinator_keeps_a_release_until_it_is_confirmed(world):
     files.place.mkdir()
     world.wait_state(file, "verified")
     assert [run("flush", world.server.url).stdout for _ in range(2)] == [f"{file.id} released\n", ""]
+
+    deleted, foreign, absent = files.verified(), Files(world).verified(), "0" * 32
+    world.cli("artifact", "delete", deleted.id, "--yes")
+    for id in deleted.id, foreign.id, absent:
+        assert [run("add", id, id).returncode, run("retire", id).returncode] == [0, 0]
+    staying = {f"{foreign.id} unknown", f"{absent} unknown"}
+    assert set(run("flush", world.server.url).stdout.splitlines()) == staying | {f"{deleted.id} deleted"}
+    assert set(run("flush", world.server.url).stdout.splitlines()) == staying
