@@ -15,7 +15,8 @@ import pytest
 from both_engines import EAGER, engines, serving
 from capture_kit import rfc3339
 from conftest import BINARY, ROOT
-from person_client import Persons, event
+from mutation_client import edit_database
+from person_client import Persons, event, identify
 from test_import import line
 from test_import_options import HEADER, dry_run, each_format, load
 from test_import_services import lines, umami
@@ -171,3 +172,50 @@ def test_the_statements_of_the_page_remove_one_import_and_nothing_else(engine):
         assert load(site, orders("order"))[0] == (0, 20, 0)
         assert load(site, orders("order"), "--attempt", "2")[0] == (20, 0, 0)
         assert counts(site) == {"earlier": 20, "live": 1, "order": 20}
+
+
+def monthly_orders(*months, amount=2):
+    """Five orders a month. Only February's have the given amount."""
+    return "event,distinct_id,timestamp,order_id,amount\n" + "".join(
+        f"order,u{n},2024-0{month}-1{n},{month}{n},{amount if month == 2 else 2}\n" for month in months for n in range(5))
+
+
+@pytest.mark.parametrize("ids, march, totals", [
+    (["--id", "order_id"], (1, 2, 3), (5, 10, 0)), ([], (1, 3), (5, 5, 0))], ids=["same IDs", "no IDs"])
+def test_a_recurring_export_continues_after_one_import_is_undone(client, ids, march, totals):
+    """Each export has all orders so far. Without IDs, the corrected rows must be left out of later ones."""
+    assert load(client, monthly_orders(1), *ids)[0] == (5, 0, 0)
+    assert load(client, monthly_orders(1, 2, amount=200), *ids)[0] == (5, 5, 0)
+    client.settle()
+    first, *_, last = sorted(row["received_at"] for row in client.view("events") if "2024-02" in row["timestamp"])
+    condition = re.search('condition="(.*)"', PAGE)[1].replace("bakery", client.name)
+    condition = condition.replace("$first", first).replace("$last", last)
+    client.server.sql(re.findall('engine "(.*)"', PAGE)[1].replace("$condition", condition))
+    client.server.settle()
+    assert load(client, monthly_orders(2), *ids, "--attempt", "2")[0] == (5, 0, 0)
+    assert load(client, monthly_orders(*march), *ids)[0] == totals
+    client.settle()
+    stored = sorted((row["timestamp"][:10], json.loads(row["properties"])["amount"]) for row in client.view("events"))
+    assert stored == [(f"2024-0{month}-1{n}", 2) for month in (1, 2, 3) for n in range(5)]
+
+
+def test_with_a_retention_correcting_single_persons_keeps_what_a_rebuild_loses(make_server):
+    client = Persons(make_server("--engine", "off"))
+    client.send(identify("ann", "phone", set={"plan": "pro"}))
+    client.server.stop()
+    edit_database(client.server, "UPDATE events SET checksum = NULL, received_ms = received_ms - 40 * 86400000;"
+                                 "UPDATE projects SET created_ms = 1")
+    client.server = make_server(env=EAGER)
+    client.send(event("ann", "today"), event("phone", "today"))
+    client.settle()
+    client.server.cli("event-retention", "set", client.name, "--days", "30", "--yes", check=0)
+    client.settle()
+    assert [row["event"] for row in client.view("events")] == ["today"] * 2
+
+    client.send(identify("ann", "stranger"))  # as a wrong import would
+    client.cli("detach", "stranger", "--yes")
+    client.settle()
+    assert client.profiles()["ann phone"] == {"plan": "pro"}
+    client.cli("rebuild", "--yes")
+    client.settle()
+    assert not any(client.profiles().values()) and "ann phone" not in client.profiles()
