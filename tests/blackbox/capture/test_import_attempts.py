@@ -177,7 +177,8 @@ def test_the_statements_of_the_page_remove_one_import_and_nothing_else(engine):
 def monthly_orders(*months, amount=2):
     """Five orders a month. Only February's have the given amount."""
     return "event,distinct_id,timestamp,order_id,amount\n" + "".join(
-        f"order,u{n},2024-0{month}-1{n},{month}{n},{amount if month == 2 else 2}\n" for month in months for n in range(5))
+        f"order,u{n},2024-0{month}-1{n},{month}{n},{amount if month == 2 else 2}\n"
+        for month in months for n in range(5))
 
 
 @pytest.mark.parametrize("ids, march, totals", [

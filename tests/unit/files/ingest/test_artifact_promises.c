@@ -467,7 +467,7 @@ static void test_t23_creations_and_appends(void **state)
     kit_free(k);
 }
 
-/* Snapshots and other datasets shrink the size that ZFS reports, so only a setting limits a file. */
+/* Snapshots and other datasets shrink the size that ZFS reports, so only settings give 413. */
 static void test_zfs_never_refuses_an_upload_for_its_own_size(void **state)
 {
     struct artifact_options options = kit_options();
