@@ -1,4 +1,5 @@
 """The time of each report against another build, on a tiny site and a large one, with page groups, and as a list.
+The step `viewers` opens a shared link with a crowd.
 
     BASELINE=BIN python3 -m bench.workloads.report_clicks BUILD
 
@@ -16,13 +17,18 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from bench.peers import engine_server
+from bench.peers import engine_server, viewers
 from bench.peers.engine_server import Server, data_directory, serve
 from bench.peers.external_server import serve_external
 from bench.workloads import large_reports, reports
 from bench.workloads.report_costs import BASELINE, END_S, EVENTS, LAST_DAY, ROUNDS, TINY
+from tests.blackbox.support.ports import free_port
 
-ENGINES = os.environ.get("STEPS", "embedded external").split()
+STEPS = os.environ.get("STEPS", "embedded external viewers").split()
+ENGINES = [step for step in STEPS if step != "viewers"]
+VIEWERS = 200
+ZONES = ["Europe/Berlin", "Europe/London", "Europe/Kyiv", "America/New_York", "America/Chicago", "America/Vancouver",
+         "America/Sao_Paulo", "Africa/Lagos", "Asia/Kolkata", "Asia/Singapore", "Asia/Tokyo", "Australia/Sydney"]
 GROUPS = [*(f"/section{n}/:id/*" for n in range(9)), "/products/:id"]
 REQUESTS: dict[str, tuple[str, dict[str, Any]]] = {
     "traffic": ("traffic", {}), "traffic, one referrer": ("traffic", {"filters": {"referrer": reports.REFERRER}}),
@@ -53,10 +59,11 @@ def identify_users(server: Server, stored: int) -> None:
 
 
 @contextlib.contextmanager
-def site(build: pathlib.Path, engine: str, stored: int, name: str, program: str) -> Iterator[Server]:
+def site(build: pathlib.Path, engine: str, stored: int, name: str, program: str, listen: str = "") -> Iterator[Server]:
     """`stored` events in the session table, and TINY recent ones as browsers send them."""
     start = serve if engine == "embedded" else serve_external
-    flags = ["--listen", "", "--query-time-ms", "2min", *(["--clickhouse-readers", "file"] * (engine == "external"))]
+    flags = ["--listen", listen, "--query-time-ms", "2min",
+             *(["--clickhouse-readers", "file"] * (engine == "external"))]
     with data_directory(build, f"clicks-{engine}-{stored}-{name}") as data:
         if is_new := not data.exists():
             with start(build, data, *flags, program=program) as server:
@@ -108,6 +115,47 @@ def compare(ours: Server, theirs: Server) -> None:
         show(name, [cost(ours, name) + cost(theirs, name) for _ in range(1 + ROUNDS)])
 
 
+def statements(server: Server) -> int:
+    """How many statements the engine has begun, including this one."""
+    return int(server.sql("SELECT sum(value) FROM system.events WHERE event = 'InitialQuery'"))
+
+
+def open_link(server: Server, link: viewers.Link, name: str, request: dict[str, Any], zones: list[str]) -> float:
+    """Prints how the crowd fared, and returns the seconds until its last viewer was served."""
+    before, loop = statements(server), server.loop_seconds()
+    visits = link.open([request | viewers.SHARING | {"timezone": zones[n % len(zones)]} for n in range(VIEWERS)])
+    ran, loop = statements(server) - before - 1, server.loop_seconds() - loop
+    if failed := [visit for visit in visits if visit.status != 200]:
+        raise RuntimeError(f"{name}: {len(failed)} viewers were not served: {failed[0].body!r}")
+    last = max(visit.seconds for visit in visits)
+    print(f"  {name:32}{last:9.3f}{len({visit.body for visit in visits}):9}{ran:12}"
+          f"{sum(visit.retries for visit in visits):9}{loop:10.3f}", flush=True)
+    return last
+
+
+def measure_viewers(server: Server, port: int) -> None:
+    def new_link() -> viewers.Link:
+        """Another key shares nothing with the earlier ones."""
+        key = server.api("projects/bench/keys", {"kind": "service", "name": "link", "scopes": ["reports:read"]})
+        return viewers.Link(port, key["token"])
+
+    print(f"{f'{VIEWERS} viewers':34}{'seconds':>9}{'results':>9}{'statements':>12}{'429s':>9}{'loop CPU':>10}")
+    ratios = []
+    for _ in range(ROUNDS):
+        link = new_link()
+        alone, = link.open([viewers.PAGE | {"timezone": ZONES[0]}])
+        if alone.status != 200:
+            raise RuntimeError(f"a single viewer was not served: {alone.body!r}")
+        print(f"  {'one viewer alone':32}{alone.seconds:9.3f}")
+        ratios.append(open_link(server, link, "open one link at once", viewers.PAGE, ZONES[:1]) / alone.seconds)
+        open_link(server, link, "load it again", viewers.PAGE, ZONES[:1])
+    link = new_link()
+    open_link(server, link, "refresh the live count", viewers.LIVE_COUNT, ZONES[:1])
+    open_link(server, link, f"open it in {len(ZONES)} time zones", viewers.PAGE, ZONES)
+    print(f"  the crowd against one viewer: median {statistics.median(ratios):.2f}, worst {max(ratios):.2f}; "
+          "the target is at most 2")
+
+
 def main(build: pathlib.Path) -> None:
     program = str(build / "tallyman")
     for engine, stored in ((engine, stored) for stored in sorted({0, EVENTS}) for engine in ENGINES):
@@ -119,6 +167,17 @@ def main(build: pathlib.Path) -> None:
             compare(ours, theirs)
             show("ten page groups, against none",
                  [cost(ours, "traffic", GROUPS) + cost(ours, "traffic", []) for _ in range(1 + ROUNDS)])
+    if "viewers" in STEPS:
+        port = free_port()
+        with (site(build, "embedded", EVENTS, "ours", program, f"127.0.0.1:{port}") as ours,
+              site(build, "embedded", EVENTS, "baseline", BASELINE or program) as theirs):
+            ours.wait_until_idle()
+            theirs.wait_until_idle()
+            print(f"{f'embedded, {EVENTS + TINY} events':34}{'seconds':>9}{'against':>9}{'ratio':>7}{'CPU ratio':>11}")
+            for name in ("traffic", "traffic, one referrer", "traffic, in a time zone"):
+                show(name, [cost(ours, name, **viewers.PAGE) + cost(theirs, name, **viewers.PAGE)
+                            for _ in range(1 + ROUNDS)])
+            measure_viewers(ours, port)
     print(f"load average {os.getloadavg()[0]:.1f}")
 
 
