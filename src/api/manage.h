@@ -48,9 +48,11 @@ struct manage_query_options {
     uint64_t slow_ms;          /* from which a query gets property columns; 0: never */
     uint64_t time_ms, rows_max, bytes_max;
     unsigned running_max, project_running_max; /* of the embedded engine; 0: there is none */
+    unsigned guests_max; /* requests that wait for an identical report, each on its connection */
 };
 
 struct manage_query;
+struct shared_response;
 struct uploads;
 
 struct operation_route {
@@ -91,7 +93,8 @@ struct manage {
     /* manage's own: queries under way and behind them, in order. */
     struct manage_query *running, *waiting;
     unsigned running_count;
-    struct buf viewer_rates; /* an array of struct viewer_rate */
+    struct buf viewer_rates;        /* an array of struct viewer_rate */
+    struct shared_response *shared; /* the newest first */
     atomic_bool cancel;
     struct operation_route routes[MANAGE_ROUTES_MAX];
 };
@@ -103,8 +106,9 @@ bool manage_has_queue(const struct manage *m);
 
 /* Fills at most MANAGE_ROUTES_MAX routes and returns their number. */
 size_t manage_routes(struct manage *m, struct http_route *out);
-/* Once a second: ends the queries whose clients have closed their connections. */
-void manage_cancel_abandoned(struct manage *m);
+/* Once a second: ends the queries whose clients have closed their connections, and frees old
+ * shared responses. */
+void manage_query_tick(struct manage *m);
 /* The server is stopping: queries under way end soon, those behind them at once. */
 void manage_stopping(struct manage *m);
 /* Joins the threads of queries. After http_run, before http_free. */

@@ -136,7 +136,7 @@ static void on_tick(void *ctx)
         serve_disk_tick(sv->store, sv->delivery.embedded);
     }
     activity_tick(&sv->manage);
-    manage_cancel_abandoned(&sv->manage);
+    manage_query_tick(&sv->manage);
     checks_server(&sv->manage);
     if (sv->manage.node != NULL && node_role(sv->manage.node) != NODE_ACTIVE) {
         return; /* the node's threads write the stores */
@@ -309,6 +309,7 @@ int serve_start_delivery(struct serve *sv, struct err *e)
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
     sv->manage.query.running_max = sv->config->engine_budget.queries;
     sv->manage.query.project_running_max = sv->config->engine_budget.project_queries;
+    sv->manage.query.guests_max = (unsigned)(sv->config->connections_max / 2);
     sv->manage.query.readers = sv->delivery.has_readers ? &sv->delivery.readers : NULL;
     capture_set_clickhouse(sv->capture, sv->manage.clickhouse);
     struct job_env env = {.data = sv->config->data,

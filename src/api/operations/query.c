@@ -7,7 +7,9 @@
  * not half an answer; it is then streamed from where it is.
  *
  * Viewers, who may be anyone with a link, have their own places: one of their queries runs at a
- * time in the whole server, and it starts only if no other query can.
+ * time in the whole server, and it starts only if no other query can. A viewer's report with
+ * max_age_seconds needs no place if an identical one has finished that recently, or is in progress.
+ * It is then that query's guest. The query lives until its own client and all guests have left.
  *
  * The thread comes back by http_post_job and is joined by the loop. manage_end joins what is left;
  * what those posted is then taken by http_free, when their clients have gone. Nothing here is
@@ -33,6 +35,8 @@ static const char *const media_types[] = {MANAGE_QUERY_FORMATS(TYPE) NULL};
 /* A project's viewers get a burst, then a report a second, which stays within a reader's quota. */
 #define VIEWER_BURST       60u
 #define VIEWER_WAITING_MAX 8u
+#define GUESTS_BYTES_MAX   (64u << 20) /* of their requests and statements */
+#define TOO_MANY_VIEWERS   "too many viewers are loading reports; retry in a few seconds"
 
 #define FILTER_NAME_SHOWN 60u
 
@@ -42,6 +46,7 @@ struct viewer_rate {
 };
 
 static void start(struct manage_query *q);
+static void admit(struct manage_query *q);
 
 /* ---- answers ---- */
 
@@ -140,7 +145,16 @@ static void note_if_slow(const struct manage_query *q)
     }
 }
 
-/* Hands the result to the call and frees the query. */
+static void free_query(struct manage_query *q)
+{
+    ensure(q->guests == NULL);
+    buf_free(&q->sql);
+    buf_free(&q->parameters);
+    buf_free(&q->text);
+    free(q);
+}
+
+/* Hands the result to the call and frees the query, which has no guests. */
 static void answer(struct manage_query *q)
 {
     struct err e = {0};
@@ -154,10 +168,63 @@ static void answer(struct manage_query *q)
     buf_free(&q->call->scratch);
     q->call->scratch = q->body;
     call_resume(q->call, q->code, &e);
-    buf_free(&q->sql);
-    buf_free(&q->parameters);
-    buf_free(&q->text);
-    free(q);
+    free_query(q);
+}
+
+static struct manage_query *take_guest(struct manage_query *q)
+{
+    struct manage_query *guest = q->guests;
+
+    if (guest != NULL) {
+        q->guests = guest->next;
+        guest->next = NULL;
+    }
+    return guest;
+}
+
+/* If the response is too large to share, each guest becomes a query of its own. */
+static void share_response(struct manage_query *q, struct slice text)
+{
+    bool fits = text.len <= SHARED_BYTES_MAX;
+
+    note_if_slow(q);
+    if (fits) {
+        manage_shared_keep(q->m, &q->identity, text);
+    }
+    for (struct manage_query *guest = take_guest(q); guest != NULL; guest = take_guest(q)) {
+        if (fits) {
+            manage_shared_respond(guest->call, text);
+            free_query(guest);
+        } else {
+            guest->shared = false;
+            admit(guest);
+        }
+    }
+    manage_shared_respond(q->call, text);
+    free_query(q);
+}
+
+/* Like answer, for a query that may have guests. They get its response or its error. */
+static void answer_all(struct manage_query *q)
+{
+    struct buf text = {0};
+    struct err e = {0};
+
+    if (q->shared && q->code == 0 && manage_shared_make(q, &text, &e) != 0) {
+        manage_query_fail(q, e.code, e.text);
+    }
+    if (q->shared && q->code == 0) {
+        share_response(q, buf_slice(&text));
+    } else {
+        for (struct manage_query *guest = take_guest(q); guest != NULL; guest = take_guest(q)) {
+            guest->code = q->code;
+            guest->clickhouse = q->clickhouse;
+            buf_put_slice(&guest->text, buf_slice(&q->text));
+            answer(guest);
+        }
+        answer(q);
+    }
+    buf_free(&text);
 }
 
 /* ---- threads ---- */
@@ -206,26 +273,45 @@ static void append(struct manage_query **list, struct manage_query *q)
     *list = q;
 }
 
-static void drop_abandoned(struct manage *m)
+static bool is_abandoned(const struct manage_query *q)
 {
-    for (struct manage_query *q = m->waiting, *next; q != NULL; q = next) {
-        next = q->next;
-        if (http_client_has_left(q->call->request.carrier)) {
-            take_out(&m->waiting, q);
+    return q->guests == NULL && http_client_has_left(q->call->request.carrier);
+}
+
+static void drop_abandoned_from(struct manage_query **list)
+{
+    while (*list != NULL) {
+        struct manage_query *q = *list;
+
+        if (is_abandoned(q)) {
+            take_out(list, q);
             manage_query_fail(q, ERR_OVERLOADED,
                               "the client closed the connection while the query was waiting");
             answer(q);
+        } else {
+            list = &q->next;
         }
     }
 }
 
-/* A query gets at least a second, because its client may have closed only the sending side. */
-void manage_cancel_abandoned(struct manage *m)
+static void drop_abandoned(struct manage *m)
 {
+    for (struct manage_query *q = m->running; q != NULL; q = q->next) {
+        drop_abandoned_from(&q->guests);
+    }
+    for (struct manage_query *q = m->waiting; q != NULL; q = q->next) {
+        drop_abandoned_from(&q->guests);
+    }
+    drop_abandoned_from(&m->waiting);
+}
+
+/* A query gets at least a second, because its client may have closed only the sending side. */
+void manage_query_tick(struct manage *m)
+{
+    manage_shared_expire(m);
     drop_abandoned(m);
     for (struct manage_query *q = m->running; q != NULL; q = q->next) {
-        if (http_client_has_left(q->call->request.carrier) &&
-            os_clock_mono_ns() - q->started_ns >= NS_PER_S) {
+        if (is_abandoned(q) && os_clock_mono_ns() - q->started_ns >= NS_PER_S) {
             atomic_store(&q->cancel, true);
         }
     }
@@ -284,8 +370,8 @@ static void finished(void *ctx)
         m->running_count--;
     }
     end_turn(m, q->project);
-    answer(q);
-    start_waiting(m);
+    start_waiting(m); /* first, so that a guest that needs its own query does not overtake them */
+    answer_all(q);
 }
 
 static void *thread_main(void *ctx)
@@ -305,7 +391,7 @@ static void start(struct manage_query *q)
 
     if (thread_start(&q->thread, "query", thread_main, q) != 0) {
         manage_query_fail(q, ERR_OVERLOADED, "cannot start a thread for the query");
-        answer(q);
+        answer_all(q);
         return;
     }
     q->started_ns = os_clock_mono_ns();
@@ -370,8 +456,7 @@ static void enter(struct manage_query *q)
 
     if (!(starts || may_wait(m, q)) || (q->viewer && !take_viewer_token(m, q->call->project))) {
         manage_query_fail(q, ERR_OVERLOADED,
-                          q->viewer ? "too many viewers are loading reports; retry in a few seconds"
-                                    : "too many queries are in progress");
+                          q->viewer ? TOO_MANY_VIEWERS : "too many queries are in progress");
         answer(q);
     } else if (starts) {
         start(q);
@@ -380,9 +465,57 @@ static void enter(struct manage_query *q)
     }
 }
 
+/* The query whose response q can share, or NULL. */
+static struct manage_query *find_host(const struct manage_query *q)
+{
+    struct manage_query *const lists[] = {q->m->running, q->m->waiting};
+
+    for (size_t i = 0; i < sizeof lists / sizeof(struct manage_query *); i++) {
+        for (struct manage_query *host = lists[i]; host != NULL; host = host->next) {
+            if (host->shared && !atomic_load(&host->cancel) &&
+                report_identity_eq(&host->identity, &q->identity)) {
+                return host;
+            }
+        }
+    }
+    return NULL;
+}
+
+static bool has_space_for_guest(const struct manage *m)
+{
+    const struct manage_query *const lists[] = {m->running, m->waiting};
+    size_t count = 0, bytes = 0;
+
+    for (size_t i = 0; i < sizeof lists / sizeof(struct manage_query *); i++) {
+        for (const struct manage_query *host = lists[i]; host != NULL; host = host->next) {
+            for (const struct manage_query *q = host->guests; q != NULL; q = q->next) {
+                count++;
+                bytes += q->call->request.body.len + q->call->arena->used_bytes + q->sql.len;
+            }
+        }
+    }
+    return count < m->query.guests_max && bytes < GUESTS_BYTES_MAX;
+}
+
+/* False if q needs a run of its own. */
+static bool join(struct manage_query *q)
+{
+    drop_abandoned(q->m);
+    struct manage_query *host = find_host(q);
+
+    if (host != NULL && has_space_for_guest(q->m)) {
+        append(&host->guests, q);
+    } else if (host != NULL) {
+        manage_query_fail(q, ERR_OVERLOADED, TOO_MANY_VIEWERS);
+        answer(q);
+    }
+    return host != NULL;
+}
+
 void manage_stopping(struct manage *m)
 {
     m->stopping = true;
+    manage_shared_expire(m);
     atomic_store(&m->cancel, true);
     for (struct manage_query *q = m->running; q != NULL; q = q->next) {
         atomic_store(&q->cancel, true);
@@ -392,7 +525,7 @@ void manage_stopping(struct manage *m)
 
         take_out(&m->waiting, q);
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the server is stopping");
-        answer(q);
+        answer_all(q);
     }
 }
 
@@ -435,6 +568,22 @@ static bool engine_is_running(const struct manage *m)
     return strcmp(st.state, "running") == 0;
 }
 
+static void admit(struct manage_query *q)
+{
+    const char *why = atomic_load(&q->m->cancel) ? "the server is stopping" : nowhere(q->m);
+
+    if (why != NULL || q->sql.failed || q->parameters.failed) {
+        manage_query_fail(q, why != NULL ? ERR_ENGINE_UNAVAILABLE : ERR_NO_MEMORY,
+                          why != NULL ? why : "out of memory for the query");
+        answer(q);
+    } else if (!q->shared || !join(q)) {
+        q->engine_expected = engine_is_running(q->m);
+        manage_delivery_begin(q->call, &q->delivery);
+        manage_query_hurry(q);
+        enter(q);
+    }
+}
+
 int manage_query_submit(struct call *call, const struct query_request *request, struct err *e)
 {
     if (call->request.carrier == NULL) { /* a report that is only checked, before it is saved */
@@ -444,35 +593,38 @@ int manage_query_submit(struct call *call, const struct query_request *request, 
         return err_set(e, ERR_INVALID_QUERY, "the parameters exceed %u bytes when URL-encoded",
                        QUERY_PARAMETER_BYTES_MAX);
     }
-    const char *why = atomic_load(&call->m->cancel) ? "the server is stopping" : nowhere(call->m);
-    struct manage_query *q = malloc(sizeof *q);
+    bool viewer = caller_is_viewer(call->caller);
+    bool shared = viewer && request->max_age != NULL && request->max_age->given;
+    struct report_identity identity = {0};
+    struct slice recent;
 
+    if (shared) {
+        identity = manage_shared_identify(call, request);
+        if (manage_shared_find(call->m, &identity, request->max_age->number, &recent)) {
+            manage_shared_respond(call, recent);
+            return CALL_PENDING;
+        }
+    }
+    struct manage_query *q = malloc(sizeof *q);
     if (q == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the query");
     }
     *q = (struct manage_query){.m = call->m,
                                .call = call,
-                               .viewer = caller_is_viewer(call->caller),
+                               .viewer = viewer,
+                               .shared = shared,
+                               .identity = identity,
                                .format = request->format,
                                .report = request->report,
                                .raw_format = request->raw_format,
                                .encode = request->encode,
                                .encode_ctx = request->encode_ctx};
     q->server = http_server_of(call->request.carrier);
-    q->engine_expected = engine_is_running(call->m);
     buf_put_slice(&q->sql, request->sql);
     buf_put_slice(&q->parameters, request->parameters);
     memcpy(q->project, call_project(call)->name, sizeof q->project);
     ensure(q->project[0] != '\0'); /* without one the engine would answer as to its owner */
-    manage_delivery_begin(call, &q->delivery);
-    if (why != NULL || q->sql.failed || q->parameters.failed) {
-        manage_query_fail(q, why != NULL ? ERR_ENGINE_UNAVAILABLE : ERR_NO_MEMORY,
-                          why != NULL ? why : "out of memory for the query");
-        answer(q);
-    } else {
-        manage_query_hurry(q);
-        enter(q);
-    }
+    admit(q);
     return CALL_PENDING;
 }
 

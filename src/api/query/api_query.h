@@ -25,7 +25,9 @@ enum manage_query_format {
 };
 
 #define QUERY_PARAMETER_BYTES_MAX 15000u /* so that they fit into a URL to the engine */
-#define SHARED_SECONDS_MAX        30     /* for which viewers can get the same response */
+
+#define SHARED_SECONDS_MAX 30         /* for which viewers can get the same response */
+#define SHARED_BYTES_MAX   (1u << 20) /* of such a response, because each viewer gets a copy */
 
 enum { REPORT_MANY_PARTS = 1, REPORT_NO_PAUSES = 2, REPORT_VARIANTS = 4 };
 
@@ -61,6 +63,7 @@ struct query_request {
     struct query_report *report; /* if set, it must stay valid until the call ends */
     struct slice parameters;     /* param_NAME=VALUE pairs and session_timezone, as in a URL */
     enum manage_query_format format;
+    const struct input *max_age; /* of a report; if it is given, a viewer shares the response */
     /* If set, ClickHouse's name of a format to use instead. The result is not examined, and encode
      * replaces it on the query's thread. Both pointers must stay valid until the call ends. */
     const char *raw_format;
@@ -73,8 +76,22 @@ int manage_query_submit(struct call *call, const struct query_request *request,
 /* Appends the members of a JSON object as parameters. */
 int manage_query_put_parameters(struct buf *out, struct slice object, struct err *e) MUST_CHECK;
 
+/* Of the key, the project, the operation, its inputs and the prepared report. */
+struct report_identity {
+    uint8_t hash[SHA256_LEN];
+};
+
+static inline bool report_identity_eq(const struct report_identity *a,
+                                      const struct report_identity *b)
+{
+    return memcmp(a->hash, b->hash, sizeof a->hash) == 0;
+}
+
 struct manage_query {
-    struct manage_query *next; /* of the running, or of those behind them */
+    struct manage_query *next;   /* of the running, of those behind them, or of the guests */
+    struct manage_query *guests; /* identical reports, which wait for this one's response */
+    bool shared;                 /* it has an identity, and accepts guests */
+    struct report_identity identity;
     struct manage *m;
     struct call *call;          /* loop thread only */
     struct http_server *server; /* to come back to the loop */
@@ -103,6 +120,22 @@ struct manage_query {
     int clickhouse;  /* ClickHouse's own number; 0: none */
     struct buf text; /* why, for people; ends in a NUL when it is not empty */
 };
+
+/* ---- api_query_shared.c. A response's text lacks the closing brace, as call->out does. ---- */
+struct report_identity manage_shared_identify(const struct call *call,
+                                              const struct query_request *request);
+/* Runs the reply of a query that succeeded, without ending its call. The caller frees *text. */
+int manage_shared_make(struct manage_query *q, struct buf *text, struct err *e) MUST_CHECK;
+/* Ends a pending call with that text, unless its key or project has gone. */
+void manage_shared_respond(struct call *call, struct slice text);
+/* Keeps a copy if memory allows, in place of the oldest if need be. */
+void manage_shared_keep(struct manage *m, const struct report_identity *identity,
+                        struct slice text);
+/* *text is valid until the next response is kept or expires. */
+bool manage_shared_find(const struct manage *m, const struct report_identity *identity,
+                        int64_t max_age_s, struct slice *text);
+/* Frees the responses that are too old, or all once the server is stopping. */
+void manage_shared_expire(struct manage *m);
 
 /* Event loop, after manage_delivery_begin: has persons that are held back sent now. */
 void manage_query_hurry(struct manage_query *q);

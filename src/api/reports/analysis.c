@@ -309,8 +309,10 @@ int analysis_run(struct call *call, struct err *e)
 {
     struct analysis *a = call->state;
     struct slice sql = a->report.on_events.len != 0 ? a->report.on_events : a->report.on_parts;
+    const struct query_request request = {
+        .sql = sql, .report = &a->report, .max_age = call_input(call, "max_age_seconds")};
 
-    return manage_query_submit(call, &(struct query_request){.sql = sql, .report = &a->report}, e);
+    return manage_query_submit(call, &request, e);
 }
 
 struct json_iter analysis_rows(const struct call *call)
