@@ -1,5 +1,6 @@
 """The cost of reading one record or stream, against a scan and at a tenth of the events;
-of paging back and searching; and of reads and appends against another build.
+of paging back and searching; and of reads and appends against another build. Also the memory of a start
+after a crash, against one after a clean stop.
 
     BASELINE=PROGRAM python3 -m bench.workloads.records BUILD
 
@@ -29,7 +30,8 @@ SMOKE = os.environ.get("SMOKE", "0") != "0"
 EVENTS = int(os.environ.get("EVENTS", 130_000 if SMOKE else 1_000_000))
 SECONDS = float(os.environ.get("SECONDS", 0.5 if SMOKE else 2))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 6))
-STEPS = os.environ.get("STEPS", "reads search").split()
+STEPS = os.environ.get("STEPS", "reads search restart").split()
+STREAMS = int(os.environ.get("STREAMS", 20_000 if SMOKE else 1_000_000))
 MATCHES = 10
 PAGE = 50
 LONG_RECORD = -1  # an order with one event in every 250
@@ -54,13 +56,13 @@ def connect(server: Any) -> None:
 
 
 @contextlib.contextmanager
-def filled(events: int, program: str | None = None) -> Iterator[Any]:
-    """A server whose orders each have MATCHES events, in random order."""
+def filled(events: int, program: str | None = None, matches: int = MATCHES) -> Iterator[Any]:
+    """A server whose orders each have `matches` events, in random order."""
     parent = pathlib.Path(os.environ.get("DATA", BUILD / "bench-data"))
     parent.mkdir(parents=True, exist_ok=True)
     make_settings: Any = peers.Settings
     chance = random.Random(1)
-    orders = list(range(events // MATCHES)) * MATCHES
+    orders = list(range(events // matches)) * matches
     chance.shuffle(orders)
     orders = [n for at in range(0, len(orders), 250) for n in (LONG_RECORD, *orders[at:at + 250])]
     with tempfile.TemporaryDirectory(dir=parent) as directory:
@@ -73,7 +75,7 @@ def filled(events: int, program: str | None = None) -> Iterator[Any]:
             for at in range(0, len(orders), 1000):
                 batch = ",".join(EVENT % (n, n, chance.randbytes(100).hex()) for n in orders[at:at + 1000])
                 request(server, "POST", "", f'{{"source":"shop","batch_id":"{at}","events":[{batch}]}}')
-            server.events, server.orders = len(orders), events // MATCHES
+            server.events, server.orders = len(orders), events // matches
             server.settle()
             yield server
         finally:
@@ -241,7 +243,37 @@ def compare_builds(events: int, baseline: str) -> None:
                   f"ratio_by_cpu={statistics.median(cpus):.2f} [{min(cpus):.2f}..{max(cpus):.2f}]", flush=True)
 
 
+def peak_after_start(server: Any, crash: bool) -> float:
+    """Peak resident MB until a new process has signed the head, which compares it with history-mark."""
+    connect(server)
+    event = EVENT % (0, 0, "past the mark")
+    request(server, "POST", "", f'{{"source":"shop","batch_id":"{time.monotonic_ns()}","events":[{event}]}}')
+    if crash:
+        server.kill()
+    else:
+        server.stop()
+    server.launch()
+    subprocess.run([server.s.tallyman, "head", "--data", server.dir / "data"], check=True, capture_output=True)
+    server.settle()
+    peak: float = server.memory()["rss_max_mb"]
+    return peak
+
+
+def compare_starts(name: str, program: str | None) -> None:
+    with filled(STREAMS, program, matches=1) as server:
+        rounds = [[peak_after_start(server, crash) for crash in (False, True)] for _ in range(min(ROUNDS, 3))]
+        clean, crashed = (statistics.median(peaks[i] for peaks in rounds) for i in (0, 1))
+        print(f"restart build={name} streams={STREAMS} clean_peak_mb={clean:.0f} crash_peak_mb={crashed:.0f} "
+              f"ratio={crashed / clean:.2f}", flush=True)
+
+
 def main() -> None:
+    if "restart" in STEPS:
+        compare_starts("this", None)
+        if "BASELINE" in os.environ:
+            compare_starts("baseline", os.environ["BASELINE"])
+    if STEPS == ["restart"]:
+        return
     with filled(EVENTS // 10) as small, filled(EVENTS) as large:
         measure("plain", small, large)
         for server in small, large:

@@ -156,7 +156,8 @@ int rot_read_streams(struct journal *j, struct buf *out, struct err *e)
 {
     struct journal_frontier f;
     journal_get_frontier(j, &f);
-    return journal_read_streams(j, &f.last_id, SLICE(""), put_stream, out, e);
+    const struct streams_range all = {.limit = UINT32_MAX};
+    return journal_read_streams_range(j, &f.last_id, &all, put_stream, out, e);
 }
 
 static void note_all(struct rot_tree *tree)

@@ -77,22 +77,11 @@ static int save(struct mark *m, struct err *e)
     return r;
 }
 
-static int add_stream(void *ctx, const struct index_stream *row)
-{
-    struct mark_record *found = ctx;
-
-    found->events += row->events;
-    if (uuid_cmp(&row->last_id, &found->last_id) > 0) {
-        found->last_id = row->last_id;
-    }
-    return 0;
-}
-
 /* 1 if the journal has the marked event at the marked count, 0 if not, or an error. */
 static int is_extended(const struct mark *m, const struct journal_frontier *f, struct err *e)
 {
     const struct mark_record *saved = &m->saved;
-    struct mark_record found = {0};
+    uint64_t position;
 
     if (saved->events == 0) {
         return 1;
@@ -100,11 +89,11 @@ static int is_extended(const struct mark *m, const struct journal_frontier *f, s
     if (f->events <= saved->events || uuid_cmp(&f->last_id, &saved->last_id) <= 0) {
         return memcmp(f->head, saved->head, SHA256_LEN) == 0;
     }
-    int r = journal_read_streams(m->journal, &saved->last_id, SLICE(""), add_stream, &found, e);
+    int r = journal_event_position(m->journal, &saved->last_id, &position, e);
     if (r != 0) {
         return r == ERR_CORRUPT ? 1 : r; /* damage has its own problem, and can be repaired */
     }
-    return found.events == saved->events && uuid_cmp(&found.last_id, &saved->last_id) == 0;
+    return position == saved->events;
 }
 
 static int start_epoch(struct mark *m, const char *cause, struct err *e)

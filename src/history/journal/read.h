@@ -59,14 +59,16 @@ int journal_reader_open_at(struct journal *j, const struct uuid *id, struct jour
                            struct line *l, struct err *e) MUST_CHECK;
 /* True when id is a committed event. ERR_ on failure, 1, or 0. */
 int journal_has_event(struct journal *j, const struct uuid *id, struct err *e) MUST_CHECK;
+/* Sets *position to the number of events up to and including this one, or to 0 if there is no such
+ * event. It reads only the generation that holds the event, and those that are not yet counted. */
+int journal_event_position(struct journal *j, const struct uuid *id, uint64_t *position,
+                           struct err *e) MUST_CHECK;
 
 /* Rows (source, stream, last id, count) at a frontier, ordered, for one source when given: fn is
  * called per row and may stop with non-zero. Summaries of closed generations are read, the
- * generation that holds `through` is scanned. source: plain name or empty. Any thread. */
+ * generation that holds `through` is scanned. source: plain name or empty. Any thread. It gives the
+ * first `limit` rows after a pair, and takes no more than that from each summary. */
 typedef int journal_stream_fn(void *ctx, const struct index_stream *row);
-int journal_read_streams(struct journal *j, const struct uuid *through, struct slice source,
-                         journal_stream_fn *fn, void *ctx, struct err *e) MUST_CHECK;
-/* The same for the first `limit` rows after a pair. Takes no more than that from each summary. */
 struct streams_range {
     struct slice source;
     struct slice after_source, after_stream; /* ptr NULL: from the start */

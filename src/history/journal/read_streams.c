@@ -100,13 +100,6 @@ static int collect_all(struct journal *j, struct collect *c, const struct uuid *
     }
 }
 
-int journal_read_streams(struct journal *j, const struct uuid *through, struct slice source,
-                         journal_stream_fn *fn, void *ctx, struct err *e)
-{
-    const struct streams_range all = {.source = source, .limit = UINT32_MAX};
-    return journal_read_streams_range(j, through, &all, fn, ctx, e);
-}
-
 int journal_read_streams_range(struct journal *j, const struct uuid *through,
                                const struct streams_range *range, journal_stream_fn *fn, void *ctx,
                                struct err *e)
@@ -157,4 +150,45 @@ int journal_has_event(struct journal *j, const struct uuid *id, struct err *e)
         journal_reader_close(r);
     }
     return code == 0 ? 1 : code == ERR_NOT_FOUND ? 0 : code;
+}
+
+/* The number of events in the first generations that are closed, counted and end at or before `id`.
+ * *last becomes the last of those events. */
+static uint64_t count_closed(struct journal *j, const struct uuid *id, struct uuid *last)
+{
+    uint64_t events = 0;
+
+    mutex_lock(&j->lock);
+    for (uint32_t n = 0; n < j->generation_count; n++) {
+        const struct generation *g = j->generations[n];
+
+        if (g->tail || !g->counted || g->events == 0 || uuid_cmp(&g->last_id, id) > 0) {
+            break;
+        }
+        events += g->events;
+        *last = g->last_id;
+    }
+    mutex_unlock(&j->lock);
+    return events;
+}
+
+int journal_event_position(struct journal *j, const struct uuid *id, uint64_t *position,
+                           struct err *e)
+{
+    struct journal_reader *r;
+    struct uuid last = {{0}};
+    struct line l;
+    uint64_t events = count_closed(j, id, &last);
+    int code = journal_reader_open(j, events > 0 ? &last : NULL, id, NULL, NULL, &r, e);
+
+    if (code != 0) {
+        return code;
+    }
+    while ((code = journal_reader_next(r, &l, 0, e)) == 1) {
+        events++;
+        last = l.id;
+    }
+    journal_reader_close(r);
+    *position = uuid_cmp(&last, id) == 0 ? events : 0;
+    return code;
 }

@@ -57,6 +57,37 @@ def test_a_replaced_journal_gets_a_new_origin(make_server, workdir, change):
     server.cli("verify", "--head", str(saved), check=3)
 
 
+@pytest.mark.parametrize("sealed", [False, True], ids=["plain", "sealed"])
+def test_a_longer_journal_keeps_the_origin_only_if_it_has_the_marked_event(make_server, workdir, sealed):
+    def outgrow_the_mark(prefix):
+        mark = (server.data / "history-mark").read_bytes()
+        fill(server, 700, prefix, step=100)
+        if sealed:
+            server.cli("seal", check=0)
+        server.kill()
+        (server.data / "history-mark").write_bytes(mark)
+
+    server = make_server(*SMALL)
+    fill(server, 450, step=90)
+    first = origin(server, workdir)
+    outgrow_the_mark("continued")
+    server.start()
+    assert origin(server, workdir) == first and not reported(server)
+
+    server.stop()
+    shutil.copytree(server.data, workdir / "fork", ignore=shutil.ignore_patterns("*.sock"))
+    server.start()
+    fill(server, 1, "only here")
+    assert origin(server, workdir) == first
+    server.stop()
+    mark = (server.data / "history-mark").read_bytes()
+    server = make_server(*SMALL, name="fork")
+    outgrow_the_mark("forked")
+    (server.data / "history-mark").write_bytes(mark)
+    server.start()
+    assert origin(server, workdir) != first and reported(server)
+
+
 def test_crashes_and_repaired_damage_keep_the_origin_but_no_loss_is_silent(make_server, workdir):
     server = make_server(*SMALL)
     fill(server, 300, step=100)

@@ -268,4 +268,13 @@ static inline bool fx_exists(const char *path)
     return r == 0;
 }
 
+/* All rows at `through`, of one source if it is not empty. */
+static inline int fx_read_streams(struct journal *j, const struct uuid *through,
+                                  struct slice source, journal_stream_fn *fn, void *ctx,
+                                  struct err *e)
+{
+    const struct streams_range all = {.source = source, .limit = UINT32_MAX};
+    return journal_read_streams_range(j, through, &all, fn, ctx, e);
+}
+
 #endif

@@ -311,16 +311,21 @@ static void test_streams(void **state)
     for (int reopened = 0; reopened < 2; reopened++) {
         for (uint64_t i = 0; i < n; i++) {
             struct rows rs = {0};
-            assert_int_equal(
-                journal_read_streams(f.j, &ids[i], (struct slice){0}, on_row, &rs, &f.e), 0);
+            assert_int_equal(fx_read_streams(f.j, &ids[i], (struct slice){0}, on_row, &rs, &f.e),
+                             0);
             assert_int_equal(rs.events, i + 1);
+            uint64_t position;
+            assert_int_equal(journal_event_position(f.j, &ids[i], &position, &f.e), 0);
+            assert_int_equal(position, i + 1);
+            struct uuid absent = ids[i];
+            absent.byte[8] ^= 0x40; /* no event has this variant */
+            assert_int_equal(journal_event_position(f.j, &absent, &position, &f.e), 0);
+            assert_int_equal(position, 0);
             assert_int_equal(uuid_cmp(&rs.last, &ids[i]), 0);
             struct rows one = {0};
             struct rows two = {0};
-            assert_int_equal(journal_read_streams(f.j, &ids[i], SLICE("src-0"), on_row, &one, &f.e),
-                             0);
-            assert_int_equal(journal_read_streams(f.j, &ids[i], SLICE("src-1"), on_row, &two, &f.e),
-                             0);
+            assert_int_equal(fx_read_streams(f.j, &ids[i], SLICE("src-0"), on_row, &one, &f.e), 0);
+            assert_int_equal(fx_read_streams(f.j, &ids[i], SLICE("src-1"), on_row, &two, &f.e), 0);
             assert_int_equal(one.events + two.events, i + 1);
             assert_true(one.rows <= 3);
         }
@@ -329,8 +334,8 @@ static void test_streams(void **state)
             assert_int_equal(events_by_page(&f, &ids[n / limit - 1], limit), n / limit);
         }
         struct rows stop = {.stop_after = 2};
-        assert_int_equal(
-            journal_read_streams(f.j, &ids[n - 1], (struct slice){0}, on_row, &stop, &f.e), 42);
+        assert_int_equal(fx_read_streams(f.j, &ids[n - 1], (struct slice){0}, on_row, &stop, &f.e),
+                         42);
         assert_int_equal(stop.rows, 2);
         fx_close(&f);
         fx_open(&f);
@@ -547,8 +552,7 @@ static void *walk_again_and_again(void *arg)
         }
         struct rows rs = {0};
         if (n > 0 && b->failed == 0) {
-            code = journal_read_streams(b->f->j, &snapshot.last_id, (struct slice){0}, on_row, &rs,
-                                        &e);
+            code = fx_read_streams(b->f->j, &snapshot.last_id, (struct slice){0}, on_row, &rs, &e);
             b->failed = code != 0 || rs.events != n ? 2 : 0;
         }
         b->walks++;

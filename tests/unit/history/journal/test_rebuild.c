@@ -216,7 +216,7 @@ static void test_reads_beside_it(void **state)
     assert_int_equal(count_events(&f), before.events);
     assert_int_equal(journal_has_event(f.j, &before.last_id, &f.e), 1);
     assert_int_equal(
-        journal_read_streams(f.j, &before.last_id, SLICE(""), stream_row, &in_streams, &f.e), 0);
+        fx_read_streams(f.j, &before.last_id, SLICE(""), stream_row, &in_streams, &f.e), 0);
     assert_int_equal(in_streams, before.events);
     assert_int_equal(append_result(&f, 1), ERR_NOT_READY); /* a duplicate waits too */
     assert_int_equal(append_result(&f, 999), ERR_NOT_READY);

@@ -140,8 +140,7 @@ static void check_all(struct fx *f)
     check_cursors(f);
     journal_get_frontier(f->j, &frontier);
     assert_int_equal(
-        journal_read_streams(f->j, &frontier.last_id, slice_of("", 0), count_row, &events, &f->e),
-        0);
+        fx_read_streams(f->j, &frontier.last_id, slice_of("", 0), count_row, &events, &f->e), 0);
     assert_int_equal(events, frontier.events);
 }
 

@@ -274,12 +274,15 @@ static int run_streams(void *ctx, struct err *e)
     struct journal_frontier f;
     uint64_t events = 0;
     journal_get_frontier(w->f.j, &f);
-    int r = journal_read_streams(w->f.j, &f.last_id, SLICE(""), see_stream, &events, e);
+    int r = fx_read_streams(w->f.j, &f.last_id, SLICE(""), see_stream, &events, e);
     assert_true(r != 0 || events == f.events);
     /* In the midst of a generation, that is scanned. */
     events = 0;
     const struct uuid *middle = &w->f.ledger.entries[7].first_id;
-    r = r == 0 ? journal_read_streams(w->f.j, middle, SLICE(""), see_stream, &events, e) : r;
+    r = r == 0 ? fx_read_streams(w->f.j, middle, SLICE(""), see_stream, &events, e) : r;
+    assert_true(r != 0 || events == 8);
+    events = 0;
+    r = r == 0 ? journal_event_position(w->f.j, middle, &events, e) : r;
     assert_true(r != 0 || events == 8);
     return r;
 }

@@ -237,8 +237,8 @@ static void end_open(void *ctx, int r)
         }
         journal_get_frontier(w->f.j, &at);
         w->asked = 900;
-        assert_int_equal(
-            journal_read_streams(w->f.j, &at.last_id, SLICE(""), see_stream, w, &w->f.e), 0);
+        assert_int_equal(fx_read_streams(w->f.j, &at.last_id, SLICE(""), see_stream, w, &w->f.e),
+                         0);
         assert_int_equal(w->asked, 900 + 2 * 6);
     }
     end(ctx, r);
