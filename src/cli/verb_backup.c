@@ -5,6 +5,7 @@
 #include "cli/backup_offsite.h"
 #include "cli/verbs.h"
 #include "config/config.h"
+#include "os/access.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "store/restore/backup_record.h"
@@ -87,18 +88,22 @@ static void print_lines(const struct backup *k)
     }
 }
 
-/* For the server's status. The directory may be read-only, so a failure here is not reported. */
+/* For the server's status. A read-only directory, such as a snapshot, is no fault. */
 static void record(const struct backup *k, uint64_t started_ms, const char *failure)
 {
     const char *warning = k->about.file_violations > 0 ? BACKUP_FILES_WARNING : "";
-    struct err ignored;
+    struct err e = {0};
     if (backup_exists(k->data, "lock", NULL) != 1) {
         return; /* no server has used it */
     }
     os_create_files_as_owner_of(k->data);
-    ignored.code = failure != NULL ? backup_record_failure(k->data, BACKUP_LOCAL, failure, &ignored)
-                                   : backup_record_success(k->data, BACKUP_LOCAL, started_ms, 0,
-                                                           warning, &ignored);
+    int r = failure != NULL
+                ? backup_record_failure(k->data, BACKUP_LOCAL, failure, &e)
+                : backup_record_success(k->data, BACKUP_LOCAL, started_ms, 0, warning, &e);
+    if (r != 0 && os_check_writable_directory(k->data) == 0) {
+        output_error(VERB, "the status will not show this %s: %s",
+                     failure != NULL ? "failure" : "backup", e.text);
+    }
 }
 
 static int run(const char *dir, const char *data, const struct client_target *target,
