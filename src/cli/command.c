@@ -331,7 +331,8 @@ static void show_inputs(const struct command *c)
 static bool confirm(const struct command *c)
 {
     if (!output_is_terminal(STDIN_FILENO)) {
-        return command_fail(c, false, "this cannot be undone; add --yes to confirm");
+        return command_fail(c, false, "%s: this cannot be undone; add --yes to confirm",
+                            c->op->summary);
     }
     show_inputs(c);
     output_error(c->target.verb, "%s? This cannot be undone. Type yes to confirm:", c->op->summary);

@@ -2,6 +2,7 @@
 #include "cli/event_filter.h"
 
 #include "net/net.h"
+#include "term/output.h"
 
 static void put_value(const struct event_filter *f, const char *name, const char *value,
                       struct buf *query)
@@ -30,4 +31,27 @@ void event_filter_put(const struct event_filter *f, const char *after, struct bu
     put_value(f, "until", f->until, query);
     put_value(f, "contains", f->contains, query);
     put_value(f, "after", after[0] != '\0' ? after : NULL, query);
+}
+
+static void warn_if_empty(const char *verb, const char *option, const char *value)
+{
+    if (value != NULL && value[0] == '\0') {
+        output_error(verb, "warning: --%s is empty, so it filters out no events", option);
+    }
+}
+
+static void warn_of_empty_items(const char *verb, const char *option,
+                                const struct arg_texts *values)
+{
+    for (unsigned i = 0; i < values->count; i++) {
+        warn_if_empty(verb, option, values->item[i]);
+    }
+}
+
+void event_filter_warn_of_empty(const struct event_filter *f, const char *verb)
+{
+    warn_of_empty_items(verb, "source", &f->source);
+    warn_of_empty_items(verb, "stream", &f->stream);
+    warn_of_empty_items(verb, "kind", &f->kind);
+    warn_if_empty(verb, "record-key", f->record_key);
 }

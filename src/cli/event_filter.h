@@ -24,5 +24,8 @@ struct event_filter {
 
 /* Appends the query parameters. `after` is an event ID or "". */
 void event_filter_put(const struct event_filter *f, const char *after, struct buf *query);
+/* For ignore_empty: an empty value may be an unset shell variable. An empty --since is usual on a
+ * script's first run, and gets no warning. */
+void event_filter_warn_of_empty(const struct event_filter *f, const char *verb);
 
 #endif

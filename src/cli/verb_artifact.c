@@ -258,16 +258,19 @@ static int run(struct command *c)
 static int run_release(struct command *c)
 {
     struct client_answer answer;
-    size_t missed = 0;
+    size_t given = 0, missed = 0;
     int code = command_send(c, &answer);
 
     code = code == EXIT_DONE ? command_print(c, buf_slice(&answer.body)) : code;
     if (code == EXIT_DONE) {
         struct json_iter it = json_iter_array(api_text(buf_slice(&answer.body), "results"));
 
-        for (struct slice row; json_next_element(&it, &row);) {
+        for (struct slice row; json_next_element(&it, &row); given++) {
             struct slice status = api_text(row, "status");
             missed += slice_eq(status, SLICE("not_verified")) || slice_eq(status, SLICE("unknown"));
+        }
+        if (given == 0) {
+            output_error(c->target.verb, "warning: OBJECT_IDS is empty, so no file was released");
         }
     }
     client_answer_free(&answer);

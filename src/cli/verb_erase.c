@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include "cli/api.h"
+#include "cli/command.h"
 #include "cli/verbs.h"
 #include "history/journal/erasure.h"
 #include "os/os.h"
@@ -102,15 +103,12 @@ static int find_record(struct erase *x)
 
 static bool confirm(size_t count)
 {
-    char reply[64] = "";
-
     if (!output_is_terminal(STDIN_FILENO)) {
         output_error(VERB, "erasing %zu payloads cannot be undone; add --yes to confirm", count);
         return false;
     }
     output_error(VERB, "Erase %zu payloads? This cannot be undone. Type yes to confirm:", count);
-    return (os_read(STDIN_FILENO, reply, sizeof reply - 1) > 0 && strcmp(reply, "yes\n") == 0) ||
-           fail(false, "cancelled");
+    return command_read_yes() || fail(false, "cancelled");
 }
 
 static int request(struct erase *x, size_t first, size_t count)

@@ -1,6 +1,5 @@
 /* tallyman person erase and event erase: request an erasure, and follow it to its report. */
 #include <stdio.h>
-#include <sys/stat.h>
 
 #include "cli/command.h"
 #include "os/os.h"
@@ -202,14 +201,11 @@ static void show_linked_ids(struct command *c, const char *user)
 {
     struct command find = {.op = operation_find("find-person"), .target = c->target};
     struct client_answer response = {0};
-    struct os_stat st;
-    bool piped_token = c->target.token_file != NULL && os_stat(c->target.token_file, &st) == 0 &&
-                       !S_ISREG(st.mode); /* it can be read only once */
 
     *command_value(&find, "id") = *command_value(c, "id");
     *command_value(&find, "distinct_id") = user;
     *command_value(&find, "limit") = "50";
-    if (piped_token || command_send(&find, &response) != EXIT_DONE) {
+    if (command_send(&find, &response) != EXIT_DONE) {
         output_error(c->target.verb, "cannot list the linked IDs; any that exist are erased too");
         return;
     }

@@ -1,8 +1,5 @@
 /* tallyman event-retention set: says how many events would be deleted before it asks. */
-#include <sys/stat.h>
-
 #include "cli/command.h"
-#include "os/os.h"
 #include "json/read.h"
 
 static int preview_code = EXIT_DONE;
@@ -23,15 +20,8 @@ static void explain_set(struct command *c, bool confirmed)
 {
     struct command preview = {.op = operation_find("preview-event-retention"), .target = c->target};
     struct client_answer response;
-    struct os_stat st;
 
     if (confirmed) { /* the response has the count */
-        return;
-    }
-    if (c->target.token_file != NULL && os_stat(c->target.token_file, &st) == 0 &&
-        !S_ISREG(st.mode)) {
-        output_error(c->target.verb, "a token from a pipe can be read only once; get the count "
-                                     "from `tallyman event-retention preview`");
         return;
     }
     *command_value(&preview, "id") = *command_value(c, "id");

@@ -326,6 +326,7 @@ static int run(struct follow *f)
         }
         (void)snprintf(f->last, sizeof f->last, "%s", f->after);
     }
+    event_filter_warn_of_empty(&f->filter, VERB);
     int r = client_open(&f->client, &f->target, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);

@@ -31,6 +31,11 @@ static bool print_new_key(struct slice key)
     return true;
 }
 
+static const struct arg_option revoke_options[] = {
+    {"yes", .help = "With --instance, do not ask for confirmation; a project's key is revoked "
+                    "without asking"},
+    {0}};
+
 #define SCOPE_LINE(symbol, text) "  " text "\n"
 
 const struct command_style key_styles[] = {
@@ -38,5 +43,6 @@ const struct command_style key_styles[] = {
      .help = "The default kind is service. Scopes:\n" SCOPES(SCOPE_LINE)},
     {"create-instance-key", .print = print_new_key},
     {"list-keys", .ignores_other_options = true},
-    {"revoke-key", .no_confirmation = true, .ignores_other_options = true},
+    {"revoke-key", .options = revoke_options, .no_confirmation = true,
+     .ignores_other_options = true},
     {0}};

@@ -49,6 +49,15 @@ static int build(struct command *c)
     return EXIT_DONE;
 }
 
+static void explain_rebuild(struct command *c, bool confirmed)
+{
+    if (!confirmed) {
+        output_error(c->target.verb,
+                     "manual changes and imported persons are lost, and so are the values and "
+                     "links from expired or deleted events");
+    }
+}
+
 const struct command_style person_styles[] = {
     {.operation = "build-persons",
      .run = build,
@@ -56,7 +65,8 @@ const struct command_style person_styles[] = {
          "Requests every page. If it is interrupted, the next run continues where it stopped.\n"},
     {.operation = "rebuild-persons",
      .run = build,
-     .help = "Links and values that no stored event states are lost, such as those from `person "
-             "update` and\n`person merge`. Erasures are refused until it finishes. If it is "
-             "interrupted, run it again.\n"},
+     .explain = explain_rebuild,
+     .help = "Links and values that no stored event states are lost: those from expired or deleted "
+             "events,\nimported persons, `person update` and `person merge`. Erasures are refused "
+             "until it finishes.\nIf it is interrupted, run it again.\n"},
     {0}};

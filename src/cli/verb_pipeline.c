@@ -31,6 +31,18 @@ int verb_pipeline(int argc, char **argv)
     return output_close(verb.name, EXIT_DONE);
 }
 
+/* A list without names may be an unset shell variable. */
+static int save_pipeline(struct command *c)
+{
+    const char *names = *command_value(c, "names");
+
+    if (names != NULL && names[strspn(names, ", \t\r\n")] == '\0') {
+        output_error(c->target.verb, "warning: --names is empty, so it filters out no events; if "
+                                     "you mean that, write --names '[]'");
+    }
+    return command_run(c);
+}
+
 /* --url names the server, which is easy to mistake for the receiver. */
 static int create_pipeline(struct command *c)
 {
@@ -43,7 +55,7 @@ static int create_pipeline(struct command *c)
         return command_fail(c, EXIT_USAGE,
                             "--url-file is missing: a file with the receiver's URL, or /dev/stdin");
     }
-    return command_run(c);
+    return save_pipeline(c);
 }
 
 /* One page holds all of a project's pipelines. */
@@ -101,6 +113,7 @@ const struct command_style pipeline_styles[] = {
     {"create-pipeline", .run = create_pipeline,
      .help =
          "The server needs a pipeline_key_file, which `tallyman pipeline keygen FILE` writes.\n"},
+    {"update-pipeline", .run = save_pipeline},
     {"test-pipeline", .run = test_pipeline},
     {"list-pipelines", .run = list_pipelines},
     {0}};

@@ -2,7 +2,6 @@
  * or --credentials-file one that takes artifacts too; `set ID` changes how those are delivered;
  * `list` shows all, `show ID` one with its keys and the state of its delivery. */
 #include <string.h>
-#include <sys/stat.h>
 
 #include "cli/command.h"
 #include "cli/project_settings.h"
@@ -246,17 +245,8 @@ static void explain_delete(struct command *c, bool confirmed)
     struct client_answer response = {0};
     struct slice list, item;
     struct buf path = {0};
-    struct os_stat st;
     int code;
 
-    if (target.token_file != NULL && os_stat(target.token_file, &st) == 0 && !S_ISREG(st.mode)) {
-        if (!confirmed) {
-            output_error("project",
-                         "also deletes its exported objects; the buckets cannot be listed, "
-                         "because a token from a pipe can be read only once");
-        }
-        return;
-    }
     target.retry_s = 0;
     api_put_path(&path, "/api/v1/projects/", slice_cstr(*command_value(c, "id")));
     buf_put(&path, "/deletion", sizeof "/deletion");

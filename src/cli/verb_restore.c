@@ -208,6 +208,10 @@ int verb_restore(int argc, char **argv)
     if (!backup_location_parse(VERB, args.operand[0], &bucket)) {
         return EXIT_USAGE;
     }
+    if (list && how.verify) {
+        output_error(VERB, "warning: --list verifies nothing; to check the backups, run `tallyman "
+                           "verify --backup`");
+    }
     return output_close(VERB, list ? restore_list(args.operand[0], &bucket, json)
                                    : run(args.operand[0], &bucket, number, data, &how, json));
 }

@@ -7,14 +7,13 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "backup/backup.h"
 #include "base/log.h"
 #include "cli/api.h"
+#include "cli/data_directory.h"
 #include "cli/verbs.h"
 #include "client/client.h"
 #include "config/config.h"
 #include "history/journal/journal.h"
-#include "history/journal/layout.h"
 #include "history/journal/seal/seal.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -147,21 +146,6 @@ static int seal_here(struct seal_verb *v, const char *data, struct err *e)
     return r;
 }
 
-/* Opening would make one. */
-static int look_for_journal(const char *data, struct err *e)
-{
-    struct layout l;
-    struct os_stat st;
-    int r = restore_check(data, e);
-    if (r == 0) {
-        r = layout_make(&l, data, e);
-    }
-    if (r == 0 && os_stat(l.manifest, &st) != 0) {
-        r = err_set(e, ERR_NOT_FOUND, "there is no journal in %s", data);
-    }
-    return r;
-}
-
 static int run(struct seal_verb *v)
 {
     struct err e = {0};
@@ -169,7 +153,7 @@ static int run(struct seal_verb *v)
     int code;
     log_set_level(LOG_WARN);
     os_create_files_as_owner_of(data);
-    int r = look_for_journal(data, &e);
+    int r = data_directory_find_journal(data, &e); /* opening would make one */
     if (r == 0) {
         r = seal_here(v, data, &e);
     }

@@ -7,6 +7,7 @@
 
 #include "backup/backup.h"
 #include "cli/command.h"
+#include "cli/data_directory.h"
 #include "cluster/membership.h"
 #include "config/config.h"
 #include "files/package/recheck.h"
@@ -80,14 +81,33 @@ static int by_hand(struct command *c, const char *data, const char *reason)
     return code;
 }
 
+/* In the wrong folder, the command would report success while the server stays as it is. An empty
+ * one may be paused before its first start, and an existing pause can be lifted anywhere. */
+static int check_directory(const struct command *c, const char *data, bool pauses, struct err *e)
+{
+    enum directory_content content;
+    int r = data_directory_classify(data, &content, e);
+
+    if (r != 0 || content == DIRECTORY_HAS_DATA) {
+        return r;
+    }
+    if (content == DIRECTORY_HAS_OTHER_FILES &&
+        (pauses || backup_exists(data, PAUSED_FILE, NULL) != 1)) {
+        return err_set(e, ERR_NOT_FOUND,
+                       "%.200s is not a data directory; give the server's with --data", data);
+    }
+    output_error(c->target.verb,
+                 "warning: %s has no data, so this applies only to a server that starts there "
+                 "later; check --data",
+                 data);
+    return 0;
+}
+
 /* The lock: held when no server runs. -EWOULDBLOCK: one does. */
 static int take_lock(const char *data, int *fd, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
-    int r = restore_check(data, e);
-    if (r == 0) {
-        r = backup_join(path, data, "lock", e);
-    }
+    int r = backup_join(path, data, "lock", e);
     if (r != 0) {
         return r;
     }
@@ -114,7 +134,10 @@ static int run(struct command *c)
     if (pauses && (*reason == NULL || **reason == '\0')) {
         *reason = REASON;
     }
-    int r = c->target.url != NULL ? ERR_LOCKED : take_lock(data, &fd, &e);
+    int r = c->target.url != NULL ? ERR_LOCKED : check_directory(c, data, pauses, &e);
+    if (r == 0) {
+        r = take_lock(data, &fd, &e);
+    }
     if (r == 0) {
         code = by_hand(c, data, pauses ? *reason : NULL);
     } else if (r != ERR_LOCKED) {
@@ -136,7 +159,9 @@ static int run_adopt(struct command *c)
 const struct command_style sinks_styles[] = {
     {"get-sinks", .run = run, .print = print_state},
     {"pause-sinks", .run = run, .print = print_state,
-     .help = "A pause lasts across restarts. Ingestion and transfers in progress continue.\n"},
+     .help = "A pause lasts across restarts. Ingestion and transfers in progress continue.\n"
+             "An empty directory can be paused before its first start, with a warning. A folder "
+             "with other\nfiles but no data is refused with exit code 1.\n"},
     {"resume-sinks", .run = run, .print = print_resumed},
     {"wait-for-sinks", .print = print_state},
     {"adopt-clickhouse-table", .run = run_adopt, .print = print_adopted,

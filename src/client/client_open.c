@@ -1,17 +1,20 @@
 /* Where the server is, who asks, and the small pieces around a request. The token lives in one
  * buffer of the client and, while a request runs, in libcurl's header list; both are overwritten.
- */
+ * A token from a pipe is also kept until the process exits. */
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
+#include <sys/stat.h>
 #include <sys/un.h>
 
 #include "base/ensure.h"
+#include "base/thread.h"
 #include "client/client_internal.h"
 #include "config/config.h"
 #include "config/token.h"
+#include "os/os.h"
 #include "term/output.h"
 #include "term/version.h"
 
@@ -75,6 +78,37 @@ static int use_socket(struct client *c, const char *data, struct err *e)
     return 0;
 }
 
+/* A command opens a client for each request. A regular file is read each time, so that a long
+ * command sees a new token. A pipe can be read only once, so its token or error is kept. A process
+ * has only one --token-file. */
+static int read_token_file(const char *file, struct buf *token, struct err *e)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static struct {
+        bool was_read;
+        int result;
+        struct buf token;
+        struct err error;
+    } piped;
+    struct os_stat st;
+
+    mutex_lock(&lock);
+    if (!piped.was_read && os_stat(file, &st) == 0 && !S_ISREG(st.mode)) {
+        piped.result = bearer_from_file(file, &piped.token, &piped.error);
+        piped.was_read = true;
+    }
+    bool is_piped = piped.was_read;
+    mutex_unlock(&lock);
+    if (!is_piped) {
+        return bearer_from_file(file, token, e);
+    }
+    if (piped.result != 0) {
+        return err_set(e, piped.result, "%s", piped.error.text);
+    }
+    buf_put_slice(token, buf_slice(&piped.token));
+    return 0;
+}
+
 static int use_token(struct client *c, const char *file, struct err *e)
 {
     struct buf token;
@@ -82,7 +116,7 @@ static int use_token(struct client *c, const char *file, struct err *e)
     int r = 0;
     const char *env = getenv("TALLYMAN_TOKEN");
     if (file != NULL) {
-        r = bearer_from_file(file, &token, e);
+        r = read_token_file(file, &token, e);
     } else if (env != NULL && env[0] != '\0') {
         if (token_valid(slice_cstr(env), BEARER_BYTES_MAX)) {
             buf_put_cstr(&token, env);

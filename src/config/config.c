@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/log.h"
 #include "cluster/membership.h"
 #include "config/config_internal.h"
 #include "config/token.h"
@@ -61,6 +62,34 @@ static int set_named(struct config *c, enum config_key k, const char *text, enum
         bool flag = from == CONFIG_FROM_FLAG;
         (void)err_set(e, r, "%s%s: %s", flag ? "--" : "",
                       flag ? config_rows[k].flag : config_rows[k].env, why.text);
+    }
+    return r;
+}
+
+static bool is_set_by_file(const struct config *c, enum config_key k)
+{
+    struct buf value = {0};
+
+    config_put_value(c, k, &value);
+    bool empty = slice_eq(buf_slice(&value), SLICE("\"\""));
+    buf_free(&value);
+    return c->origin[k] == CONFIG_FROM_FILE && !empty;
+}
+
+/* An empty variable is often a mistake in a template, and can turn off the token. */
+static int set_from_environment(struct config *c, enum config_key k, bool has_flag, struct err *e)
+{
+    const char *text = getenv(config_rows[k].env);
+
+    if (text == NULL) {
+        return 0;
+    }
+    bool clears_file = text[0] == '\0' && !has_flag && is_set_by_file(c, k);
+    int r = set_named(c, k, text, CONFIG_FROM_ENV, e);
+    if (r == 0 && clears_file) {
+        log_line(LOG_WARN, "config",
+                 "%s is empty, and overrides %s in %s; unset it to use the file",
+                 config_rows[k].env, config_rows[k].name, c->file);
     }
     return r;
 }
@@ -270,8 +299,7 @@ int config_load(struct config *c, const char *const flags[CONFIG_KEY_COUNT], con
         r = config_read_file(c, file, e);
     }
     for (unsigned i = 0; r == 0 && i < CONFIG_KEY_COUNT; i++) {
-        const char *text = getenv(config_rows[i].env);
-        r = text != NULL ? set_named(c, (enum config_key)i, text, CONFIG_FROM_ENV, e) : 0;
+        r = set_from_environment(c, (enum config_key)i, flags[i] != NULL, e);
     }
     for (unsigned i = 0; r == 0 && i < CONFIG_KEY_COUNT; i++) {
         r = flags[i] != NULL ? set_named(c, (enum config_key)i, flags[i], CONFIG_FROM_FLAG, e) : 0;

@@ -93,6 +93,26 @@ static bool is_short_duration(const char *text)
     return strlen(text) <= 9 && units_parse_duration(slice_cstr(text), 1000, &ms);
 }
 
+/* An unset shell variable leaves `--source --dry-run`, which must not pass for a real import. */
+static int refuse_option_as_value(const struct arg_verb *verb, const struct arg_option *o,
+                                  const char *value, struct err *e)
+{
+    if (strncmp(value, "--", 2) != 0) {
+        return 0;
+    }
+    const char *name = value + 2;
+    size_t len = strcspn(name, "=");
+    size_t i = find_option(verb, name, len);
+    if (i == verb->option_count) {
+        return 0;
+    }
+    const char *other = verb->options[i].name;
+    return err_set(e, ERR_USAGE,
+                   "--%s needs a value (%s), but --%s is an option; to use it as the value, write "
+                   "--%s=--%s%s",
+                   o->name, o->value, other, o->name, other, name[len] == '=' ? "=..." : "");
+}
+
 /* argv[*at] begins with "--". Leaves *at on the last argument it used. */
 static int take_option(const struct arg_verb *verb, int argc, char **argv, int *at, bool *seen,
                        struct err *e)
@@ -134,6 +154,9 @@ static int take_option(const struct arg_verb *verb, int argc, char **argv, int *
     } else if (*at + 1 < argc) {
         *at += 1;
         value = argv[*at];
+        if (refuse_option_as_value(verb, o, value, e) != 0) {
+            return ERR_USAGE;
+        }
     } else {
         return err_set(e, ERR_USAGE, "--%s needs a value (%s)", o->name, o->value);
     }

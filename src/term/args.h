@@ -4,7 +4,8 @@
  * be left out; `-h` is `--help`; `--`
  * ends them. Options and operands mix freely. An option given twice, an unknown one, a missing or
  * malformed value is ERR_USAGE with a text that names the option (never the value of a secret:
- * secrets are not options). Allocates nothing. */
+ * secrets are not options). One of the verb's options can be a value only after `=`. Allocates
+ * nothing. */
 #ifndef TERM_ARGS_H
 #define TERM_ARGS_H
 

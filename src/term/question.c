@@ -29,6 +29,7 @@ static bool is_answer(struct slice line, struct slice word)
 bool question_continue(const char *verb, const char *question, unsigned seconds)
 {
     uint64_t deadline_ns = os_clock_mono_ns() + seconds * NS_PER_S;
+    bool explained_end_of_input = false;
 
     if (!is_attended()) {
         return true;
@@ -42,7 +43,10 @@ bool question_continue(const char *verb, const char *question, unsigned seconds)
             continue;
         }
         ssize_t len = os_read(STDIN_FILENO, text, sizeof text);
-        if (len <= 0) {
+        if (len == 0 && !explained_end_of_input) {
+            output_error(verb, "the end of input does not cancel; type no to cancel:");
+            explained_end_of_input = true;
+        } else if (len <= 0) {
             pause_ms(POLL_MS);
         } else if (is_answer(slice_of(text, (size_t)len), SLICE("yes"))) {
             return true;

@@ -35,8 +35,7 @@ int import_options_prepare(struct import_options *o, struct err *e)
     int r = o->timezone != NULL ? import_zone_load(&o->zone, o->timezone, e) : 0;
     bool local = false;
 
-    /* Taking the next option for the name would turn `--attempt --dry-run` into an import. */
-    if (o->attempt != NULL && (o->attempt[0] == '\0' || o->attempt[0] == '-')) {
+    if (o->attempt != NULL && o->attempt[0] == '\0') {
         return err_set(e, ERR_USAGE, "--attempt needs a name, such as 2");
     }
     if (r != 0 || o->before == NULL) {

@@ -56,9 +56,9 @@ def test_each_attempt_has_its_own_repeatable_ids(client):
         totals, messages = load(client, *case, "--attempt", "2", "--timezone", "Asia/Seoul")
         assert totals == (0, 1, 0) and "Undo an import" in messages
     assert load(client, line(distinct_id="") + "{]\n", "--attempt", "2", check=4)[0] == (0, 0, 2)
-    for name in "", "--dry-run":
+    for name, message in ("", "needs a name"), ("--dry-run", "needs a value"):
         refused = client.server.cli("import", client.name, "-", "--attempt", name, input="", check=2)
-        assert "needs a name" in refused.stderr
+        assert message in refused.stderr
 
 
 def test_the_uuid_of_an_attempt_never_changes(client):
@@ -86,6 +86,7 @@ def test_an_umami_row_without_a_name_names_its_column(client):
 
 @pytest.mark.parametrize("flags, answers, imported", [
     ([], [b"\n", b"No\n"], 1000), ([], [b"y\n"], 1003), (["--yes"], [], 1003), (["--dry-run"], [], 0),
+    pytest.param([], [b"\x04\x04\x04No\n"], 1000, id="end of input"),
     pytest.param([], [b""], 1003, marks=pytest.mark.slow, id="unanswered")])
 def test_a_terminal_is_asked_before_the_first_overlapping_row(client, workdir, flags, answers, imported):
     client.send(event("live", at=time.time() - 60))
@@ -106,8 +107,10 @@ def test_a_terminal_is_asked_before_the_first_overlapping_row(client, workdir, f
         os.close(keyboard)
         totals = json.loads(process.communicate(timeout=HANG_SECONDS)[0])
     assert b"rows:1002: the import overlaps" in screen and screen.count(b"yes or no") == len(answers)
-    assert (totals.get("imported", 0), process.returncode) == (imported, int(b"No\n" in answers))
-    assert (b"again with the --before" in screen) == (b"No\n" in answers) and b"no duplicates" not in screen
+    typed = b"".join(answers)
+    assert screen.count(b"type no to cancel") == int(b"\x04" in typed)
+    assert (totals.get("imported", 0), process.returncode) == (imported, int(b"No\n" in typed))
+    assert (b"again with the --before" in screen) == (b"No\n" in typed) and b"no duplicates" not in screen
     client.settle()
     assert len(client.view("events")) == imported + 1
 

@@ -82,9 +82,16 @@ static void test_forms(void **state)
     assert_int_equal(parse("--name= -", &a, &e), 0);
     assert_string_equal(v.name, "");
     assert_string_equal(a.operand[0], "-"); /* a lone dash is an operand */
-    assert_int_equal(parse("--name --json f", &a, &e), 0);
-    assert_string_equal(v.name, "--json"); /* a value is taken as it is */
+    assert_int_equal(parse("--name --json f", &a, &e), ERR_USAGE);
+    assert_int_equal(parse("--name --count=77 f", &a, &e), ERR_USAGE);
+    assert_non_null(strstr(e.text, "write --name=--count=..."));
+    assert_int_equal(parse("--name=--json f", &a, &e), 0);
+    assert_string_equal(v.name, "--json");
     assert_false(v.json);
+    assert_int_equal(parse("--name --jso f", &a, &e), 0); /* not an option */
+    assert_string_equal(v.name, "--jso");
+    assert_int_equal(parse("--name -json f", &a, &e), 0);
+    assert_string_equal(v.name, "-json");
     assert_int_equal(parse("--name a=b=c f", &a, &e), 0);
     assert_string_equal(v.name, "a=b=c");
     assert_int_equal(parse("--name=a=b f", &a, &e), 0);
