@@ -16,6 +16,7 @@
 #define ROUND_PIECES    8
 #define GROW_BELOW_NS   UINT64_C(1200000)
 #define SHRINK_ABOVE_NS UINT64_C(3000000)
+#define DRAIN_EVERY_NS  (25 * NS_PER_MS)
 #define SEEK_BYTES      (UINT64_C(16) << 10) /* what one more request to the disk counts as */
 
 /* FUSE and cluster file systems may be on a local disk, so they do not count. */
@@ -77,8 +78,7 @@ static void resize(struct bulk *b, uint64_t piece_ns)
     }
 }
 
-/* Call before the disk is given `bytes` more. */
-static void measure(struct bulk *b, uint64_t bytes)
+static void end_round_if_complete(struct bulk *b)
 {
     uint64_t pieces = b->round_bytes / piece_bytes(b);
 
@@ -86,6 +86,12 @@ static void measure(struct bulk *b, uint64_t bytes)
         resize(b, (os_clock_mono_ns() - b->round_start_ns) / pieces);
         b->round_bytes = 0;
     }
+}
+
+/* Call before the disk is given `bytes` more. */
+static void measure(struct bulk *b, uint64_t bytes)
+{
+    end_round_if_complete(b);
     if (b->round_bytes == 0) {
         b->round_start_ns = os_clock_mono_ns();
     }
@@ -93,6 +99,26 @@ static void measure(struct bulk *b, uint64_t bytes)
 }
 
 /* ---- reading ---- */
+
+/* Linux throttles a device's writes, down to one at a time, while no read in 100 ms completes
+ * within `wbt_lat_usec` (2 ms). A reader that always has a piece queued causes that by itself. So
+ * at intervals it uses up what it has requested, and its next request finds the queue empty.
+ *
+ * This happens between rounds, because the extra round trip must not count as queueing. */
+static bool is_draining(struct bulk *b, uint64_t offset)
+{
+    uint64_t now_ns = os_clock_mono_ns();
+
+    end_round_if_complete(b);
+    if (b->round_bytes > 0 || now_ns - b->drained_ns < DRAIN_EVERY_NS) {
+        return false;
+    }
+    if (offset < b->started) {
+        return true;
+    }
+    b->drained_ns = now_ns;
+    return false;
+}
 
 /* Requests the piece at `offset` and the next one. Reads then never miss the cache, so the kernel
  * does not start its own read-ahead, whose size ignores the speed of the disk. */
@@ -108,7 +134,7 @@ static void prefetch(struct bulk *b, int fd, uint64_t offset)
     if (b->end != 0) {
         to = MIN(to, b->end);
     }
-    if (to > b->started) {
+    if (to > b->started && !is_draining(b, offset)) {
         measure(b, to - b->started);
         (void)os_prefetch(fd, b->started, to - b->started);
         b->started = to;
@@ -126,6 +152,9 @@ int64_t bulk_read(struct bulk *b, int fd, void *p, size_t n, uint64_t offset)
         if (is_paced(b, fd, at)) {
             want = MIN(want, piece_end(b, at) - at);
             prefetch(b, fd, at);
+            if (at < b->started) { /* a drain can end inside a piece that has just grown */
+                want = MIN(want, b->started - at);
+            }
         }
         int64_t got = os_pread_full(fd, (char *)p + done, want, at);
         if (got < 0) {

@@ -1,8 +1,9 @@
 /* bulk: reads or writes a large file from start to end, and leaves room on the disk for commits.
  *
  * A commit waits for everything that is queued on the disk before it. So a transfer keeps at most
- * two pieces in flight, and sizes them to what the disk completes in a millisecond or two: 256 KiB
- * on a basic cloud volume, and several MiB on a local SSD.
+ * two pieces in flight, and sizes them to what the disk completes in a few milliseconds: 256 or
+ * 512 KiB on a basic cloud volume, and several MiB on a local SSD. A reader also lets its requests
+ * drain at intervals, or the kernel would throttle the writes of commits.
  *
  * A network mount is not paced. No commit waits there, and two pieces cannot fill a distant link.
  *
@@ -37,6 +38,7 @@ struct bulk {
     unsigned doublings; /* of BULK_PIECE_BYTES_MIN, for the size of a piece */
     uint64_t round_start_ns, round_bytes;
     uint64_t piece_ns_min; /* the time for one piece in the quickest round; 0: no round yet */
+    uint64_t drained_ns;   /* when a reader last had no request in flight */
     uint64_t page_end;     /* of the last scattered page */
     uint64_t page_bytes;   /* the cost of the scattered pages since `started` */
 };

@@ -21,6 +21,8 @@ static char buffer[MIB];
 static struct device {
     uint64_t mb_per_s, latency_ns;
     uint64_t now_ns, idle_at_ns, queue_ns_max, requested;
+    uint64_t empty_ns;    /* when a request last found no other in flight */
+    uint64_t busy_ns_max; /* the longest time without such a request */
     uint64_t done_ns[FILE_BYTES / BULK_PIECE_BYTES_MIN];
     unsigned write_backs, failing_write_back;
     int error;
@@ -49,6 +51,10 @@ static int request(int fd, uint64_t offset, uint64_t n)
     assert_int_equal(offset, device.requested); /* every byte once, in order */
     device.requested += n;
     assert_true(device.requested <= FILE_BYTES);
+    device.busy_ns_max = MAX(device.busy_ns_max, device.now_ns - device.empty_ns);
+    if (device.idle_at_ns + device.latency_ns <= device.now_ns) {
+        device.empty_ns = device.now_ns;
+    }
     for (uint64_t at = offset; at < offset + n; at += BULK_PIECE_BYTES_MIN) {
         device.idle_at_ns =
             MAX(device.idle_at_ns, device.now_ns) + BULK_PIECE_BYTES_MIN * 1000 / device.mb_per_s;
@@ -115,10 +121,48 @@ static void a_device_is_kept_busy_with_a_short_queue(void **state)
     }
 }
 
+/* Linux throttles writes after 100 ms without a quick read. */
+static void a_reader_lets_the_queue_empty_at_short_intervals(void **state)
+{
+    static const uint64_t rates[] = {60, 125, 500, 2000}, chunks[] = {64 << 10, 100000, MIB};
+
+    (void)state;
+    for (size_t i = 0; i < sizeof rates / sizeof *rates; i++) {
+        for (size_t j = 0; j < sizeof chunks / sizeof *chunks; j++) {
+            struct bulk b = {.end = FILE_BYTES};
+
+            device = (struct device){.mb_per_s = rates[i], .latency_ns = 500000, .now_ns = 1};
+            for (uint64_t at = 0; at + chunks[j] <= FILE_BYTES; at += chunks[j]) {
+                assert_int_equal(bulk_read(&b, 0, buffer, chunks[j], at), chunks[j]);
+            }
+            assert_in_range(device.busy_ns_max, 1, 70 * NS_PER_MS);
+            assert_true(FILE_BYTES * 1000 / device.now_ns >= rates[i] * 95 / 100);
+        }
+    }
+}
+
+/* await() fails for a read that would miss the cache and start the kernel's read-ahead. */
+static void a_reader_requests_every_byte_first_wherever_it_starts(void **state)
+{
+    const size_t chunk = 100000;
+
+    (void)state;
+    for (uint64_t start = 0; start < 2 * MIB; start += BULK_PIECE_BYTES_MIN) {
+        struct bulk b = {0};
+
+        device = (struct device){.mb_per_s = 500, .latency_ns = 10 * NS_PER_MS, .requested = start};
+        for (uint64_t at = start; at < 64 * MIB; at += chunk) {
+            assert_int_equal(bulk_read(&b, 0, buffer, chunk, at), chunk);
+        }
+    }
+}
+
 static void a_distant_file_system_gets_large_pieces(void **state)
 {
     (void)state;
     assert_in_range(transfer(true, 500, 10000, 0), 150, 500); /* the smallest pieces reach 26 */
+    assert_in_range(transfer(false, 500, 10000, 0), 240, 500);
+    assert_in_range(transfer(false, 500, 40000, 0), 80, 500); /* the smallest pieces reach 6 */
 }
 
 static void a_slow_sender_causes_no_bursts(void **state)
@@ -174,6 +218,8 @@ int main(void)
     static struct os_table table;
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_device_is_kept_busy_with_a_short_queue),
+        cmocka_unit_test(a_reader_lets_the_queue_empty_at_short_intervals),
+        cmocka_unit_test(a_reader_requests_every_byte_first_wherever_it_starts),
         cmocka_unit_test(a_distant_file_system_gets_large_pieces),
         cmocka_unit_test(a_slow_sender_causes_no_bursts),
         cmocka_unit_test(every_failed_write_back_is_reported),
