@@ -1,6 +1,6 @@
 """How long live events and appends wait during each of the server's other jobs, on a slow volume and the real disk.
 
-    BASELINE=PROGRAM python3 -m bench.workloads.busy_site BUILD
+    [ONLY='upload delivery verify'] [BASELINE=PROGRAM] python3 -m bench.workloads.busy_site BUILD
 
 scripts/bench lists the settings, and bench/README.md describes the method.
 """
@@ -29,6 +29,9 @@ MIB = int(os.environ.get("MIB", 32 if SMOKE else 1024))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 5))
 SECONDS = float(os.environ.get("SECONDS", 1 if SMOKE else 5))
 STEPS = os.environ.get("STEPS", "volume disk rates").replace(",", " ").split()
+ALL_JOBS = "idle upload delivery backup verify import_events cold_wal erasure deletion appends capture"
+JOBS = os.environ.get("ONLY", ALL_JOBS).replace(",", " ").split()
+NEEDS = {"delivery": "upload", "deletion": "import_events"}
 REPORT_EVERY_S = 15
 
 
@@ -152,8 +155,10 @@ def measure_jobs(build: pathlib.Path, program: str, inputs: pathlib.Path, step: 
         jobs = (site.idle, site.upload, site.delivery, site.backup, site.verify, site.import_events, site.cold_wal,
                 site.erasure, site.deletion)
         token = site.server.api("projects", {"id": "live"})["capture_token"]
+        site.server.wait_until_idle()
         with contextlib.closing(LiveTraffic(build, site.port, token)) as live:
-            seconds = {job.__name__: measure_job(site, live, job, unit_s, label) for job in jobs}
+            seconds = {job.__name__: measure_job(site, live, job, unit_s, label)
+                       for job in jobs if job.__name__ in JOBS}
         site.command("wait", "--timeout", 600)
         rows = site.server.api("projects/live/query", {"sql": "SELECT count() AS n FROM events"})["data"]
         stored = int(rows[0]["n"]), len(site.command("replay").splitlines())
@@ -170,14 +175,23 @@ def load_rate(*command: object) -> float:
     return float(result["events_per_s"])
 
 
+def request_rates(build: pathlib.Path, site: Site) -> dict[str, float]:
+    loads: dict[str, list[object]] = {"appends": [build / "bench/load", "--batch", 1, "--prefix", "b"],
+                                      "capture": [build / "bench/capture_load", "--token", site.token]}
+    return {job: load_rate(*command, "--port", site.port) for job, command in loads.items() if job in JOBS}
+
+
+def file_rates(site: Site) -> dict[str, float]:
+    jobs = site.upload, site.delivery, site.backup
+    return {job.__name__: MIB / timed(job) for job in jobs if job.__name__ in JOBS}
+
+
 def measure_rates(build: pathlib.Path, program: str, inputs: pathlib.Path, files: bool) -> dict[str, float]:
     """Each job alone on the real disk, in MiB or events a second."""
+    flags = [] if files and "delivery" in JOBS else ["--no-deliver"]
     os.sync()
-    with data_directory(build) as data, open_site(program, data, inputs, "--engine", "off", "--no-deliver") as site:
-        if files:
-            return {"upload": MIB / timed(site.upload), "backup": MIB / timed(site.backup)}
-        return {"appends": load_rate(build / "bench/load", "--port", site.port, "--batch", 1, "--prefix", "b"),
-                "capture": load_rate(build / "bench/capture_load", "--port", site.port, "--token", site.token)}
+    with data_directory(build) as data, open_site(program, data, inputs, "--engine", "off", *flags) as site:
+        return file_rates(site) if files else request_rates(build, site)
 
 
 def compare_rates(build: pathlib.Path, programs: dict[str, str], inputs: pathlib.Path, files: bool) -> None:
@@ -204,6 +218,11 @@ def write_inputs(build: pathlib.Path, inputs: pathlib.Path) -> None:
 def main(build: pathlib.Path) -> None:
     if not set(STEPS) <= {"volume", "disk", "rates"}:
         raise SystemExit("STEPS may name volume, disk and rates")
+    if not set(JOBS) <= set(ALL_JOBS.split()):
+        raise SystemExit(f"ONLY may name: {ALL_JOBS}")
+    for job, needed in NEEDS.items():
+        if job in JOBS and needed not in JOBS:
+            raise SystemExit(f"ONLY names {job}, which needs {needed}")
     programs = {"this": os.environ.get("TALLYMAN", str(build / "tallyman"))}
     if "BASELINE" in os.environ:
         programs["baseline"] = os.environ["BASELINE"]
