@@ -102,8 +102,9 @@ static void free_columns(struct columns *c)
 /* ---- defining slots ---- */
 
 #define SLOT_KEY "transform(CAST(project, 'String'), {{projects}}, {{keys}}, '')"
-#define SLOT_VALUE \
-    PROPERTY_OF("if(has({{projects}}, project), properties, '')") SLOT_KEY PROPERTY_END
+/* This costs about a seventh of PROPERTY_MAP, which only slots with the same projects could share.
+ * Slots that an earlier release defined keep that expression, whose values are the same. */
+#define SLOT_VALUE "JSONExtractRaw(if(has({{projects}}, project), properties, ''), " SLOT_KEY ")"
 
 /* Appends an array of the comment's keys, or of its projects. */
 static void put_array(struct buf *sql, const struct buf *comment, bool keys)
