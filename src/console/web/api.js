@@ -13,6 +13,8 @@
 
 export const TOKEN_KEY = 'tallyman.csrf';
 const SESSION = '/api/v1/session';
+const VIEWER_RETRIES_MAX = 30;
+const JITTER_SECONDS_MAX = 8;
 
 /** The key of a shared link. It is in the fragment, which browsers send neither in requests nor as Referer. */
 export const keyInUrl = () => /^#\/shared\/(\w*)/.exec(location.hash)?.[1];
@@ -31,6 +33,21 @@ export const canSave = () => can('reports:write', 'project:manage');
 /** @param {string} project */
 export const projectPath = (project) => `/api/v1/projects/${encodeURIComponent(project)}`;
 
+/**
+ * A shared page only reads, so it can repeat a request that got 429. The random part of each wait
+ * keeps a crowd of viewers from returning together. After an abort, the next fetch sends nothing.
+ * @param {URL} url @param {RequestInit} init
+ */
+async function fetchWithRetries(url, init) {
+  for (let retries = 0; ; retries++) {
+    const response = await fetch(url, init);
+    if (response.status !== 429 || !isShared || retries === VIEWER_RETRIES_MAX) return response;
+    const asked = Number(response.headers.get('Retry-After')) || 1;
+    const jitter = Math.random() * Math.min(2 ** retries, JITTER_SECONDS_MAX);
+    await new Promise((resolve) => setTimeout(resolve, 1000 * (asked + jitter)));
+  }
+}
+
 /** @param {string} path @param {Options} options */
 export async function request(
   path,
@@ -48,11 +65,10 @@ export async function request(
   };
   const text = typeof body === 'object' ? JSON.stringify(body) : body;
   const credentials = isShared ? 'omit' : 'same-origin';
-  const response = await fetch(url, { method, headers, credentials, signal, body: text }).catch(
-    () => {
-      throw new Error('The server did not respond. Check that it is running.');
-    },
-  );
+  const init = { method, headers, signal, body: text };
+  const response = await fetchWithRetries(url, { ...init, credentials }).catch(() => {
+    throw new Error('The server did not respond. Check that it is running.');
+  });
   if (response.ok || response.status === allow) return response;
   const signingIn = path === SESSION && method === 'POST';
   if (response.status === 401 && !signingIn && token && token === localStorage.getItem(TOKEN_KEY)) {
