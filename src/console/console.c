@@ -32,6 +32,7 @@
     X(live, js) \
     X(logo, svg) \
     X(main, js) \
+    X(memory, js) \
     X(overview, js) \
     X(page_groups, js) \
     X(period, js) \
@@ -39,11 +40,14 @@
     X(pipeline_forms, js) \
     X(pipelines, js) \
     X(problems, js) \
+    X(project_visitors, js) \
     X(projects, js) \
     X(quarantine, js) \
     X(query, js) \
+    X(redraw, js) \
     X(rejected, js) \
     X(report_persons, js) \
+    X(reports, js) \
     X(result, js) \
     X(retention, js) \
     X(route, js) \
@@ -53,6 +57,7 @@
     X(shared, js) \
     X(timeline, js) \
     X(traffic, js) \
+    X(trend_examples, js) \
     X(trends, js)
 
 #define EMBED(name, extension) \

@@ -355,13 +355,14 @@ export function analyticsTests() {
     await shows(cells('Events'), ['signup', '2', '2', '40%']);
     await see('the share of the 5 persons with any event');
     assert.equal(await downloaded('Download campaigns CSV'),
-      '\ufeff"value","visitors","count","conversion_percent"\n"\'007",1,1,100\n"\'=1+1",1,1,25\n');
+      '\ufeff"value","visitors","count","conversion_percent","bounce_rate","session_seconds"\n"\'007",1,1,100,0,60\n"\'=1+1",1,1,25,0,60\n');
     await audit('conversions');
   });
 
   test('the last result stays, marked as loading, until the next arrives', async () => {
     await follow('Saved');
     await see('No saved reports');
+    await page.evaluate(async () => (await import(new URL('memory.js', document.querySelector('script').src))).forgetAll());
     const held = Promise.withResolvers();
     await page.route(/traffic$/, (route) => held.promise.then(() => route.continue()));
     await follow('Traffic');

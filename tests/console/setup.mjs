@@ -49,7 +49,7 @@ export function setupTests() {
 
   test('setup: one click on the empty card gives new events a country', async () => {
     await open('projects/atlas/traffic');
-    await see(/new PostHog events an approximate country\. It also fills profiles/);
+    await see(/new visits through PostHog’s SDKs an approximate country\. It also fills profiles/);
     await audit('no-countries');
     await click('Turn on countries');
     await see('from the visitor’s time zone');

@@ -1,10 +1,13 @@
 // What traffic, trends, funnels and retention share: the toolbar, the request and the notes around the result.
-import { can, canSave, isShared, report } from './api.js';
+import { can, canSave, isShared } from './api.js';
 import { button, empty, failure, link, loading, named, notice, prose } from './components.js';
 import { div, h, replace } from './dom.js';
 import { askFilter, filterAddition, filterChips, filterFields, filtersIn } from './filters.js';
-import { capitalize, count } from './format.js';
+import { capitalize, count, parseTime } from './format.js';
+import { forgetAll } from './memory.js';
 import { period, periodPicker } from './period.js';
+import { redraw } from './redraw.js';
+import { report } from './reports.js';
 import { routeParams, setParams, withParams } from './route.js';
 import { saveReport } from './saved.js';
 
@@ -14,6 +17,14 @@ import { saveReport } from './saved.js';
 
 const WAITING_REFRESH_MS = 5000;
 const LIST = new Intl.ListFormat('en');
+const DAY_AND_TIME = new Intl.DateTimeFormat('en', {
+  month: 'short',
+  day: 'numeric',
+  hour: '2-digit',
+  minute: '2-digit',
+  second: '2-digit',
+  hourCycle: 'h23',
+});
 
 /** @param {string} project @param {string} hint */
 export const noEventsYet = (project, hint) =>
@@ -32,7 +43,10 @@ export const nothingFound = () =>
 /** What each report last showed. @type {Map<string, { controls?: Element, result: Element[] }>} */
 const shown = new Map();
 
-export const forgetResults = () => shown.clear();
+export function forgetResults() {
+  shown.clear();
+  forgetAll();
+}
 
 /** @param {string} project @param {string} name @param {Element} output @param {Element} [controls] */
 export const rememberResult = (project, name, output, controls) =>
@@ -54,6 +68,14 @@ export function lastResult(project, name, withControls) {
     loading(),
   ];
 }
+
+/** @param {Json} result */
+export const madeAt = ({ made_at: time }) =>
+  h(
+    'time',
+    { datetime: time, title: 'In your browser’s time zone' },
+    `Report made ${DAY_AND_TIME.format(parseTime(time))}`,
+  );
 
 /** @param {Json} result @param {Content} [links] */
 export const footnote = ({ exclusions, delivery: { pending, quarantined = 0, error } }, links) =>
@@ -104,6 +126,7 @@ export const sampleNote = ({ sample_share: share }, update) =>
  * @param {(params: URLSearchParams) => Json} page.request Its fields other than the period and the filters.
  * @param {Omit<Parameters<typeof askFilter>[2], 'title'>} page.filters
  * @param {typeof report} [page.load] Replaces the single request.
+ * @param {() => Promise<unknown>} [page.reloadChoices] On Refresh, loads again what the controls offer.
  * @param {Content} [page.status] Shown in the toolbar.
  * @param {(params: URLSearchParams, update: Update) => Content} [page.controls]
  * @param {(result: Json, params: URLSearchParams, update: Update, request: Json) => Content} page.render
@@ -111,22 +134,11 @@ export const sampleNote = ({ sample_share: share }, update) =>
 export function analysis(signal, project, page) {
   const controls = div('stack');
   const output = div('stack result', lastResult(project, page.operation));
+  const made = div('made muted');
   let running = new AbortController();
   /** @type {{ body: string, result: Json } | undefined} */
   let latest;
   let timer = 0;
-
-  /** @param {Element} region @param {Content[]} content */
-  function redraw(region, ...content) {
-    const focused =
-      region.contains(document.activeElement) &&
-      document.activeElement?.getAttribute('data-control');
-    replace(region, ...content);
-    if (focused)
-      /** @type {HTMLElement | null} */ (
-        region.querySelector(`[data-control="${CSS.escape(focused)}"]`)
-      )?.focus();
-  }
 
   /** @param {URLSearchParams} params */
   const requestOf = (params) => ({
@@ -136,23 +148,35 @@ export function analysis(signal, project, page) {
     exact: params.has('exact') || undefined,
   });
 
-  /** @param {boolean} [fresh] Whether to repeat an unchanged request. @param {boolean} [quiet] Whether to hide that it loads. */
+  /** @param {AbortSignal} current */
+  async function startAfresh(current) {
+    latest = undefined;
+    forgetAll();
+    if (!page.reloadChoices) return;
+    await page.reloadChoices();
+    if (!current.aborted) drawControls();
+  }
+
+  /** @param {boolean} [fresh] Whether to discard all earlier results. @param {boolean} [quiet] Whether to hide that it loads. */
   async function load(fresh, quiet) {
     clearTimeout(timer);
     running.abort();
     running = new AbortController();
     const current = AbortSignal.any([signal, running.signal]);
     const params = routeParams();
-    const request = requestOf(params);
-    const body = JSON.stringify(request);
     if (!quiet && !output.querySelector('.loading')) output.append(loading());
     try {
+      if (fresh) await startAfresh(current);
+      if (current.aborted) return;
+      const request = requestOf(params);
+      const body = JSON.stringify(request);
       const result =
-        !fresh && latest?.body === body
+        latest?.body === body
           ? latest.result
           : await (page.load ?? report)(project, page.operation, request, current);
       if (current.aborted) return;
       latest = { body, result };
+      replace(made, madeAt(result));
       redraw(
         output,
         sampleNote(result, update),
@@ -165,6 +189,7 @@ export function analysis(signal, project, page) {
         timer = setTimeout(() => signal.aborted || load(true, true), WAITING_REFRESH_MS);
     } catch (error) {
       if (current.aborted) return;
+      replace(made);
       replace(
         output,
         failure(error, () => load(true)),
@@ -173,7 +198,7 @@ export function analysis(signal, project, page) {
     }
   }
 
-  function draw() {
+  function drawControls() {
     const params = routeParams();
     const addFilter = () =>
       askFilter(
@@ -211,20 +236,22 @@ export function analysis(signal, project, page) {
           named('filter', button('Add filter', addFilter)),
           filterChips(filtersIn(params, 'filter', 'person'), page.filters.labels, update),
           page.status,
+          made,
         ),
         picker,
       ),
       page.controls?.(params, update),
     );
-    load();
   }
 
   /** @type {Update} */
   function update(changes) {
     setParams(changes);
-    draw();
+    drawControls();
+    load();
   }
 
-  draw();
+  drawControls();
+  load();
   return [controls, output];
 }

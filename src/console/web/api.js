@@ -1,4 +1,5 @@
 // Requests to the server, and the session that authenticates them.
+import { forgetAll } from './memory.js';
 
 /** @typedef {Record<string, any>} Json An object from a response; /api/v1/openapi.json describes them. */
 /**
@@ -8,6 +9,7 @@
  * @property {Json | string} [body] A string is sent as it is.
  * @property {AbortSignal} [signal]
  * @property {string} [accept] The media type to ask for.
+ * @property {boolean} [readOnly] Marks a POST that changes nothing. Any change makes the page forget its reports.
  * @property {number} [allow] An error status that is returned instead of thrown.
  */
 
@@ -51,7 +53,7 @@ async function fetchWithRetries(url, init) {
 /** @param {string} path @param {Options} options */
 export async function request(
   path,
-  { method = 'GET', query = {}, body, signal, allow, accept } = {},
+  { method = 'GET', query = {}, body, signal, allow, accept, readOnly = method === 'GET' } = {},
 ) {
   const url = new URL(path, location.origin);
   for (const [name, value] of Object.entries(query)) {
@@ -66,9 +68,9 @@ export async function request(
   const text = typeof body === 'object' ? JSON.stringify(body) : body;
   const credentials = isShared ? 'omit' : 'same-origin';
   const init = { method, headers, signal, body: text };
-  const response = await fetchWithRetries(url, { ...init, credentials }).catch(() => {
-    throw new Error('The server did not respond. Check that it is running.');
-  });
+  const response = await fetchWithRetries(url, { ...init, credentials }).catch(() => null);
+  if (!readOnly) forgetAll(); // a request that failed may have made its change too
+  if (!response) throw new Error('The server did not respond. Check that it is running.');
   if (response.ok || response.status === allow) return response;
   const signingIn = path === SESSION && method === 'POST';
   if (response.status === 401 && !signingIn && token && token === localStorage.getItem(TOKEN_KEY)) {
@@ -111,11 +113,12 @@ export const post = (path, body) => api(path, { method: 'POST', body });
 
 /** @param {string} project @param {string} sql @param {AbortSignal} signal @param {Json} [params] */
 export const runSql = (project, sql, signal, params) =>
-  apiExact(`${projectPath(project)}/query`, { method: 'POST', body: { sql, params }, signal });
-
-/** @param {string} project @param {string} name @param {Json} body @param {AbortSignal} signal */
-export const report = (project, name, body, signal) =>
-  api(`${projectPath(project)}/${name}`, { method: 'POST', body, signal });
+  apiExact(`${projectPath(project)}/query`, {
+    method: 'POST',
+    readOnly: true,
+    body: { sql, params },
+    signal,
+  });
 
 /** An SQL string literal. @param {string} text */
 export const quote = (text) => `'${text.replace(/['\\]/g, '\\$&')}'`;

@@ -7,6 +7,7 @@ import { compact, intervalLabel, number } from './format.js';
  * @property {string} name
  * @property {number[]} values NaN leaves a gap.
  * @property {string[]} [labels] Its own dates, which make it the dashed line of an earlier period.
+ * @property {number} [colour] Below SERIES_MAX. The default is its position.
  * @property {(at: number) => unknown} [select] Called with the index of a clicked point.
  */
 
@@ -62,7 +63,7 @@ function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) 
   const [high, middle, low] = scaleOf(all, least, format ? 1 : 2);
   const y = (/** @type {number} */ value) => (100 * (high - value)) / (high - low);
   const style = (/** @type {number} */ index) =>
-    series[index].labels ? 'earlier' : `series-${index}`;
+    series[index].labels ? 'earlier' : `series-${series[index].colour ?? index}`;
 
   /** @param {number[]} values */
   const trace = (values) =>

@@ -183,11 +183,15 @@ export function named(name, control) {
 export const field = (label, control) =>
   h('label', { class: 'field' }, h('span', {}, label), control);
 
-/** @param {[value: string, label: string][]} options @param {string} value @param {(value: string) => void} change */
+/**
+ * `change` must use the control that it is given, because a redraw can move it to an older element.
+ * @param {[value: string, label: string][]} options @param {string} value
+ * @param {(value: string, control: HTMLSelectElement) => void} change
+ */
 export const select = (options, value, change) =>
   h(
     'select',
-    { onchange: (event) => change(event.target.value) },
+    { onchange: (event) => change(event.target.value, event.target) },
     options.map(([key, label]) => h('option', { value: key, selected: key === value }, label)),
   );
 

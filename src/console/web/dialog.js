@@ -1,7 +1,9 @@
-// Modal dialogs. The browser traps the focus, closes them on Escape and restores the focus afterwards.
+// Modal dialogs. The browser traps the focus, closes them on Escape and restores the focus afterwards,
+// unless a redraw has replaced the control that opened them.
 import { button, failure, form } from './components.js';
 import { div, h, replace } from './dom.js';
 import { refreshAll } from './live.js';
+import { controlNamed } from './redraw.js';
 
 /** @typedef {import('./dom.js').Content} Content */
 
@@ -9,7 +11,12 @@ import { refreshAll } from './live.js';
 function open(title, content) {
   closeDialog();
   const dialog = h('dialog', { 'aria-label': title }, h('h2', {}, title), content);
-  dialog.onclose = () => dialog.remove();
+  const opener = document.activeElement;
+  dialog.onclose = () => {
+    dialog.remove();
+    if (opener && !opener.isConnected)
+      controlNamed(document, opener.getAttribute('data-control'))?.focus();
+  };
   document.body.append(dialog);
   dialog.showModal();
   return dialog;

@@ -12,11 +12,18 @@ const OTHER_EVENTS = 'Segment and other events must send the property `$geoip_co
 const hasCountries = ({ enrich, country_source: source }) => enrich && source !== 'none';
 
 /** @param {Json} project */
+const sourceOf = ({ country_source: source }) =>
+  `the visitor’s ${source === 'address' ? 'IP address' : 'time zone'}`;
+
+/** The note under the rows of the Countries card. A viewer does not know the source. @param {Json} project */
+export const countriesNote = (project) =>
+  hasCountries(project) ? `Approximate, from ${sourceOf(project)}.` : 'Countries are approximate.';
+
+/** @param {Json} project */
 function describe(project) {
-  const source = project.country_source === 'address' ? 'IP address' : 'time zone';
   const country = hasCountries(project)
-    ? `Enrichment gives new PostHog events an approximate country, from the visitor’s ${source}.`
-    : 'Enrichment can give new PostHog events an approximate country.';
+    ? `Enrichment gives new visits through PostHog’s SDKs an approximate country, from ${sourceOf(project)}. A visit that has already begun gets none.`
+    : 'Enrichment can give new visits through PostHog’s SDKs an approximate country.';
   return `${country} It also fills profiles with the country, browser, page, referrer and campaign.`;
 }
 

@@ -1,13 +1,14 @@
 // What trends, funnels and retention share: the catalog of events and properties, and breakdowns.
 import { analysis, hintNote, noEventsYet } from './analysis.js';
-import { api, isShared, projectPath, report } from './api.js';
+import { isShared } from './api.js';
 import { SERIES_MAX, groupBy } from './chart.js';
 import { button, field, named, select } from './components.js';
 import { ask } from './dialog.js';
 import { div } from './dom.js';
-import { profileLabel, profileNameField, valueLabel } from './filters.js';
+import { hasNumericFilter, profileLabel, profileNameField, valueLabel } from './filters.js';
 import { capitalize, count } from './format.js';
 import { intervalOf } from './period.js';
+import { eventCatalog, report } from './reports.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./dom.js').Content} Content */
@@ -34,7 +35,7 @@ const SHARED_LABELS = new Map(
     utm_campaign: 'Campaign',
     utm_source: 'Source',
     utm_medium: 'Medium',
-    $geoip_country_code: 'Country code',
+    $geoip_country_code: 'Country',
     $device_type: 'Device',
     $browser: 'Browser',
     $os: 'Operating system',
@@ -42,7 +43,16 @@ const SHARED_LABELS = new Map(
 );
 
 /** Labels of the properties that need query:read. */
-const OTHER_LABELS = new Map([['$el_text', 'Clicked text']]);
+const OTHER_LABELS = new Map(
+  Object.entries({
+    $el_text: 'Clicked text',
+    $elements_chain: 'Clicked element',
+    $external_click_url: 'Outbound link',
+    $prev_pageview_pathname: 'Page that was left',
+    $prev_pageview_duration: 'Seconds on the page',
+    $prev_pageview_max_scroll_percentage: 'Scroll depth (0 to 1)',
+  }),
+);
 
 /** These can be a breakdown, but not a filter. */
 export const SESSION_LABELS = new Map([
@@ -62,8 +72,7 @@ async function loadCatalog(signal, project) {
     report(project, 'traffic', { days, interval: 'month', limit: 100 }, signal);
   /** @param {number} days @returns {Promise<Json[]>} */
   async function load(days) {
-    if (!isShared)
-      return (await api(`${projectPath(project)}/catalog`, { query: { days }, signal })).events;
+    if (!isShared) return (await eventCatalog(project, days, signal)).events;
     traffic = await loadTraffic(Math.min(days, 3660));
     return [...(traffic.current.views ? [{ value: '$pageview' }] : []), ...traffic.events].map(
       ({ value }) => ({ name: value, properties: [] }),
@@ -169,10 +178,10 @@ export function breakdownChoice({ signal, project, labels }, params, update, off
     .filter((key) => params.has(key))
     .map((key) => `${key}=${params.get(key)}`)
     .find((value) => options.has(value));
-  const control = select([...options], current ?? '', (value) => {
+  const control = select([...options], current ?? '', (value, chosen) => {
     const [key, name] = value.split(/=(.*)/s);
     if (value !== 'ask') return update(key ? { ...none, [key]: name } : none);
-    control.value = current ?? '';
+    chosen.value = current ?? '';
     return ask(
       {
         title: 'Break down by a profile value',
@@ -230,6 +239,12 @@ const unknownEvents = ({ names }, params) =>
     .filter((name) => !names.includes(name))
     .map((name) => div('muted', `No recent event is named “${name}”. Check the spelling.`));
 
+/** @param {URLSearchParams} params */
+const numberAdvice = (params) =>
+  hasNumericFilter(params)
+    ? [div('muted', 'A numeric filter never matches a text such as 1,299.00 or $5.')]
+    : [];
+
 /**
  * @param {(catalog: Catalog) => Omit<Parameters<typeof analysis>[2], 'filters'> & { filterNote?: string }} page
  * @returns {import('./projects.js').Tab}
@@ -241,17 +256,19 @@ export const withCatalog =
     if (catalog.names.length === 0)
       return noEventsYet(id, 'This page works with the events that you send.');
     const view = page(catalog);
+    const offered = () => ({ labels: catalog.labels, suggest: catalog.suggest });
+    const filters = { ...offered(), numeric: !isShared, note: view.filterNote };
     return analysis(signal, id, {
       ...view,
-      filters: {
-        labels: catalog.labels,
-        suggest: catalog.suggest,
-        numeric: !isShared,
-        note: view.filterNote,
+      filters,
+      async reloadChoices() {
+        const latest = await loadCatalog(signal, id);
+        if (latest.names.length > 0) Object.assign(catalog, latest); // a funnel needs a name
+        Object.assign(filters, offered());
       },
       render: (result, params, update, request) =>
         [
-          hintNote(result, unknownEvents(catalog, params)),
+          hintNote(result, [...unknownEvents(catalog, params), ...numberAdvice(params)]),
           view.render(result, params, update, request),
           omitted(result, request, update),
         ].flat(),

@@ -38,7 +38,17 @@ const BOUNDS = {
 };
 /** As in filter.page=/, step2.$page=/pricing and person:is_not.plan=free. A repeated parameter has several values. */
 const PARAM = /^(filter|person|step\d+)(?::(\w+))?\.(.+)$/s;
-const PATHS = ['page', 'entry_page', 'exit_page', 'paths', '$page', '$pathname', '$current_url'];
+const PATHS = [
+  'page',
+  'entry_page',
+  'exit_page',
+  'paths',
+  '$page',
+  '$pathname',
+  '$current_url',
+  '$prev_pageview_pathname',
+];
+const COUNTRIES = ['country', '$geoip_country_code'];
 const CHANNELS = new Map(
   Object.entries({
     direct: 'Direct',
@@ -62,6 +72,10 @@ export const filtersIn = (params, ...scopes) =>
     const [, scope, operator = 'is', name] = PARAM.exec(key) ?? [];
     return scopes.includes(scope) ? [{ scope, name, operator, values: params.getAll(key) }] : [];
   });
+
+/** @param {URLSearchParams} params */
+export const hasNumericFilter = (params) =>
+  [...params.keys()].some((key) => (PARAM.exec(key)?.[2] ?? '') in BOUNDS);
 
 /** @param {Filter} filter */
 const paramOf = ({ scope, operator, name }) =>
@@ -124,7 +138,15 @@ export function valueLabel(name, value) {
   if (PATHS.includes(name)) return decodedPath(value);
   if (name === 'channel') return CHANNELS.get(value) ?? value;
   if (name === 'referrer' && value === '$direct') return 'Direct or unknown';
-  return name === 'country' && /^[A-Z]{2}$/.test(value) ? String(REGIONS.of(value)) : value;
+  return COUNTRIES.includes(name) && /^[A-Z]{2}$/.test(value) ? String(REGIONS.of(value)) : value;
+}
+
+/** All pairs of letters, except former codes such as DD, which have the name of a current one. */
+function countryCodes() {
+  const letters = [...'ABCDEFGHIJKLMNOPQRSTUVWXYZ'];
+  return letters
+    .flatMap((first) => letters.map((second) => first + second))
+    .filter((code) => new Intl.Locale(`und-${code}`).region === code);
 }
 
 /** The reverse of valueLabel, for a text as the lists show it. @param {string} name @param {string} text @param {Json[]} rows */
@@ -132,6 +154,7 @@ const valueOf = (name, text, rows) =>
   [
     ...rows.map(({ value }) => value),
     ...(name === 'channel' ? CHANNELS.keys() : []),
+    ...(COUNTRIES.includes(name) ? countryCodes() : []),
     '$direct',
   ].find(
     (value) =>

@@ -1,8 +1,8 @@
 // A report's period: its parameters in the URL, and the controls that choose it.
-import { report } from './api.js';
 import { named, select, textField, toastError } from './components.js';
 import { ask } from './dialog.js';
 import { div } from './dom.js';
+import { report } from './reports.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -28,7 +28,7 @@ const API_RANGES = new Map([
 ]);
 const NO_PERIOD = { range: '', days: '', from: '', to: '', interval: '' };
 
-const localZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
+export const localZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
 let defaultZone = localZone();
 /** The time zone of a request that names none. */
 export let serverZone = 'UTC';
@@ -132,10 +132,10 @@ export function periodPicker(signal, project, params, update) {
     if (first > last) throw new Error('The first day must not be after the last.');
     update({ ...NO_PERIOD, from: first, to: last });
   }
-  /** @param {string} value */
-  async function choose(value) {
+  /** @param {string} value @param {HTMLSelectElement} control */
+  async function choose(value, control) {
     if (value === 'custom') {
-      range.value = current;
+      control.value = current;
       ask(
         { title: 'Custom period', confirm: 'Apply', action },
         div(
@@ -146,7 +146,8 @@ export function periodPicker(signal, project, params, update) {
       );
     } else if (value === 'all') {
       const first = await firstMonth(signal, project, timezone);
-      if (range.isConnected) update({ ...NO_PERIOD, range: value, from: first });
+      if (control.isConnected && control.value === value)
+        update({ ...NO_PERIOD, range: value, from: first });
     } else {
       update({ ...NO_PERIOD, [Number(value) ? 'days' : 'range']: value });
     }
@@ -154,9 +155,9 @@ export function periodPicker(signal, project, params, update) {
   const ranges = new Map(RANGES);
   const current = days === undefined ? (params.get('range') ?? 'dates') : String(days);
   if (!ranges.has(current)) ranges.set(current, periodLabel({ from, to, days }));
-  const range = select([...ranges, ['custom', 'Custom…']], current, (value) =>
-    choose(value).catch((error) => {
-      range.value = current;
+  const range = select([...ranges, ['custom', 'Custom…']], current, (value, control) =>
+    choose(value, control).catch((error) => {
+      control.value = current;
       if (!signal.aborted) toastError(error);
     }),
   );

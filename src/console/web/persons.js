@@ -56,6 +56,7 @@ function search(signal, project) {
       const body = { text: text(), filters: filterObject(filters()), limit: PAGE_ROWS, after };
       const page = await apiExact(`${projectPath(project)}/persons/list`, {
         method: 'POST',
+        readOnly: true,
         body,
         signal: current,
       });

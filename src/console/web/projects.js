@@ -26,6 +26,7 @@ import { setDefaultZone, withPeriodOf } from './period.js';
 import { personsTab } from './persons.js';
 import { pipelinesTab } from './pipelines.js';
 import { concernsProject, problemList } from './problems.js';
+import { visitorsColumn } from './project_visitors.js';
 import { quarantineTab } from './quarantine.js';
 import { rejectedTab } from './rejected.js';
 import { retentionTab } from './retention.js';
@@ -68,6 +69,7 @@ function createProject() {
       id: data.get('id'),
       name: data.get('name') || undefined,
       cookieless: data.has('cookieless'),
+      enrich: data.has('enrich'),
     });
     location.hash = `#/projects/${id}/setup`;
   }
@@ -78,6 +80,10 @@ function createProject() {
       h('input', { name: 'id', required: true, placeholder: 'shop', autocapitalize: 'off' }),
     ),
     field('Display name (optional)', h('input', { name: 'name' })),
+    checkbox(
+      'Countries: add an approximate country to PostHog events, and fill profiles with it and other details of the visit',
+      'enrich',
+    ),
     checkbox(
       'Cookieless mode: identify PostHog visitors by a daily hash of their address and user agent',
       'cookieless',
@@ -122,6 +128,7 @@ function projectList(signal) {
         'Project',
         ({ id, name }) => [link(id, `projects/${id}`), name !== id && div('muted', name)],
       ],
+      ...(can('query:read') ? [visitorsColumn(signal)] : []),
       ['Status', deliveryBadge],
       ['Backlog', (row) => number(row.pending), 'number'],
       ['Rejected', (row) => number(row.rejected), 'number'],

@@ -1,10 +1,11 @@
 // The persons behind a number of a trend, a funnel or a retention table.
-import { isShared, report } from './api.js';
+import { isShared } from './api.js';
 import { button, failure, link, loading, table } from './components.js';
 import { csvButton } from './csv.js';
 import { div, replace } from './dom.js';
 import { personRoute } from './events.js';
 import { count, number } from './format.js';
+import { freshReport } from './reports.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
@@ -36,7 +37,7 @@ export function personList({ signal, project }, kind, request) {
     list_persons: true,
   };
   /** @param {number} limit */
-  const load = (limit) => report(project, kind, { ...listing, persons_limit: limit }, signal);
+  const load = (limit) => freshReport(project, kind, { ...listing, persons_limit: limit }, signal);
   /** Opens a new tab, because leaving the report would close the list. @param {Json} row */
   const personLink = ({ name, distinct_id: id }) =>
     Object.assign(link(name || id, personRoute(project, id)), { target: '_blank' });

@@ -85,7 +85,7 @@ export function resultCard(project, sql, { meta, data, delivery }, elapsedMs) {
     patch(body, table(columns, rows, 'grid'), pager(page, next !== null, show));
   }
   async function save() {
-    const options = { method: 'POST', body: { sql, format: 'spreadsheet' } };
+    const options = { method: 'POST', readOnly: true, body: { sql, format: 'spreadsheet' } };
     download(
       `${project}.csv`,
       await (await request(`${projectPath(project)}/query`, options)).blob(),

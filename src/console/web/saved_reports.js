@@ -1,6 +1,6 @@
 // The page that shows a project's saved reports as charts.
-import { footnote, hintNote, lastResult, rememberResult, sampleNote } from './analysis.js';
-import { api, canSave, report } from './api.js';
+import { footnote, hintNote, lastResult, madeAt, rememberResult, sampleNote } from './analysis.js';
+import { api, canSave } from './api.js';
 import { SERIES_MAX } from './chart.js';
 import { button, empty, failure, link } from './components.js';
 import { ask } from './dialog.js';
@@ -10,6 +10,7 @@ import { describe, filtersIn } from './filters.js';
 import { capitalize } from './format.js';
 import { funnelCards } from './funnels.js';
 import { periodLabel } from './period.js';
+import { report } from './reports.js';
 import { cohortCards } from './retention.js';
 import { reopen, reportsPath } from './saved.js';
 import { LABELS, overTime } from './traffic.js';
@@ -57,6 +58,7 @@ function reportCard(signal, { id }, saved) {
       hintNote(result),
       sampleNote(result),
       footnote(result),
+      div('made muted', madeAt(result)),
     );
     rememberResult(id, `saved/${name}`, output);
   }

@@ -1,6 +1,6 @@
 // SDK snippets with the project's token and this server's address, and the project's report settings.
 import { api, can, projectPath } from './api.js';
-import { button, card, codeBlock, empty, field, select } from './components.js';
+import { button, card, codeBlock, empty, field, prose, select } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { enrichmentCard } from './enrichment.js';
@@ -139,7 +139,7 @@ export function setupTab(signal, project) {
   const all = snippets(token, location.origin, options);
   const withHashRoutes = snippets(token, location.origin, [...options, HASH_ROUTES]);
   const names = Object.keys(all);
-  const snippet = div('padded snippet', codeBlock(all[names[0]]));
+  const snippet = div('padded snippet stack');
   const sdk = select(
     names.map((name) => [name, name]),
     names[0],
@@ -154,8 +154,14 @@ export function setupTab(signal, project) {
     showSnippet,
   );
   function showSnippet() {
-    replace(snippet, codeBlock((routes.value === 'hash' ? withHashRoutes : all)[sdk.value]));
+    const text = (routes.value === 'hash' ? withHashRoutes : all)[sdk.value];
+    replace(
+      snippet,
+      text.startsWith('<script>') && div('', prose('Paste this into the `<head>` of every page.')),
+      codeBlock(text),
+    );
   }
+  showSnippet();
   const event = JSON.stringify({ api_key: token, event: 'hello', distinct_id: 'u1' });
   const note = `The token is public: it can only send events.${cookieless ? COOKIELESS_NOTE : ''}`;
   return [

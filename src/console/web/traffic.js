@@ -1,15 +1,16 @@
 // A project's traffic: totals, a chart against the period before, and top lists that filter on a click.
 import { analysis, hintNote, noEventsYet, nothingFound } from './analysis.js';
-import { isShared, report } from './api.js';
+import { isShared } from './api.js';
 import { bar, intervalChart } from './chart.js';
 import { button, card, empty, named } from './components.js';
 import { csvButton } from './csv.js';
 import { closeDialog, showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
-import { noCountries } from './enrichment.js';
+import { countriesNote, noCountries } from './enrichment.js';
 import { filterChange, filterFields, valueLabel } from './filters.js';
 import { compact, count, fitted, intervalLabel, isFromSdk, number, seconds } from './format.js';
 import { currentInterval, intervalOf, period } from './period.js';
+import { freshReport, report } from './reports.js';
 import { routeParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -69,8 +70,15 @@ const METRICS = {
   events: { label: 'Events' },
 };
 
+/** The lists by origin and of entry pages have these for each row. */
+const SESSION_METRICS = ['bounce_rate', 'session_seconds'];
+
+/** @param {string} name @param {number | null} value */
+const metricText = (name, value) =>
+  value === null ? '–' : (METRICS[name].format ?? fitted)(value);
+
 /** A bounce rate changes by percentage points, and is better when it falls. @param {string} name @param {Json} result */
-function change(name, { current: { [name]: now }, previous: { [name]: before, until } }) {
+export function change(name, { current: { [name]: now }, previous: { [name]: before, until } }) {
   const { format } = METRICS[name];
   const rate = name === 'bounce_rate';
   if (now === null) return div('muted', 'No sessions');
@@ -147,7 +155,7 @@ export function overTime(result, params, update) {
             h(
               'div',
               { class: 'value', title: current[name] >= 1e6 && number(current[name]) },
-              current[name] === null ? '–' : (METRICS[name].format ?? fitted)(current[name]),
+              metricText(name, current[name]),
             ),
             params.get('range') !== 'all' && change(name, result),
           ),
@@ -173,9 +181,11 @@ export function overTime(result, params, update) {
 async function loadWithBaseline(project, name, request, signal) {
   const { event, ...filters } = request.filters ?? {};
   const selected = event && !event.is_not && !event.not_contains;
+  // It must equal the request of the page without that filter, which is probably remembered.
+  const unfiltered = { ...request, filters: Object.keys(filters).length > 0 ? filters : undefined };
   const [result, baseline] = await Promise.all([
     report(project, name, request, signal),
-    selected && report(project, name, { ...request, filters }, signal),
+    selected && report(project, name, unfiltered, signal),
   ]);
   return { ...result, baseline };
 }
@@ -201,8 +211,17 @@ function withRates(result, key) {
   };
 }
 
-/** @param {List} list @param {Json[]} rows @param {string} note @param {string} people @param {Update} update */
-function ranking([key, name], rows, note, people, update) {
+/** Programs read the CSV by position, so these columns follow the conversion rate. @param {Json} row */
+function withSessionMetricsLast(row) {
+  const isLast = (/** @type {string} */ name) => Number(SESSION_METRICS.includes(name));
+  return Object.fromEntries(Object.entries(row).sort(([a], [b]) => isLast(a) - isLast(b)));
+}
+
+/**
+ * @param {List} list @param {Json[]} rows @param {string} note @param {string} people @param {Update} update
+ * @param {string[]} [metrics] Further columns.
+ */
+function ranking([key, name], rows, note, people, update, metrics = []) {
   /** @param {string} value */
   function choose(value) {
     closeDialog();
@@ -222,6 +241,7 @@ function ranking([key, name], rows, note, people, update) {
         {},
         headings.map((text, index) => h('th', { class: index > 0 && 'number' }, text)),
         note && h('th', { class: 'number' }, 'Conv.'),
+        metrics.map((metric) => h('th', { class: 'number metric' }, METRICS[metric].label)),
       ),
     ),
     h(
@@ -252,6 +272,7 @@ function ranking([key, name], rows, note, people, update) {
               { class: 'number' },
               row.conversion_percent === null ? '–' : `${row.conversion_percent}%`,
             ),
+          metrics.map((metric) => h('td', { class: 'number' }, metricText(metric, row[metric]))),
         ),
       ),
     ),
@@ -298,20 +319,34 @@ function listCard(project, result, lists, people, params, update) {
   const extent =
     total > shown &&
     `${shown} of ${count(total, 'row')}${cut ? `; the CSV has the ${rows.length} largest` : ''}`;
+  const metrics = SESSION_METRICS.filter((name) => name in (rows[0] ?? {}));
+  const details = () =>
+    showDetails(title, [
+      cut,
+      h('div', { class: 'table', tabindex: 0 }, ranking(list, rows, note, people, update, metrics)),
+    ]);
   const more =
-    rows.length > ROWS_SHOWN &&
-    button(
-      'Details',
-      () => showDetails(title, [cut, ranking(list, rows, note, people, update)]),
-      'switch',
-    );
+    (rows.length > ROWS_SHOWN || metrics.length > 0) &&
+    named(`details of ${key}`, button('Details', details, 'switch'));
+  const footer = [extent, key === 'countries' && countriesNote(project)].filter(Boolean);
   return card(
-    { title, actions: [...switches, more, csvButton(title.toLowerCase(), rows)] },
+    {
+      title,
+      actions: [
+        ...switches,
+        more,
+        csvButton(title.toLowerCase(), rows.map(withSessionMetricsLast)),
+      ],
+    },
     rows.length
       ? div(
           'padded',
           ranking(list, rows.slice(0, ROWS_SHOWN), note, people, update),
-          extent && div('footnote muted', extent),
+          footer.length > 0 &&
+            div(
+              'footnote muted',
+              footer.map((text) => div('', text)),
+            ),
         )
       : noRows(project, key),
   );
@@ -366,7 +401,7 @@ export function trafficTab(signal, project) {
       days: 1,
       limit: 1,
     };
-    const result = await report(id, 'traffic', request, signal).catch(() => ({
+    const result = await freshReport(id, 'traffic', request, signal).catch(() => ({
       live_visitors: null,
     }));
     if (shown === latest) showLive(result);

@@ -1,6 +1,6 @@
 // The trend report: a measure of events over time.
 import { nothingFound } from './analysis.js';
-import { isShared, report } from './api.js';
+import { isShared } from './api.js';
 import { SERIES_MAX, intervalChart } from './chart.js';
 import { button, card, named, table } from './components.js';
 import { csvButton } from './csv.js';
@@ -22,6 +22,8 @@ import { profileLabel } from './filters.js';
 import { capitalize, count, intervalLabel } from './format.js';
 import { currentInterval, intervalOf } from './period.js';
 import { personList, personsButton } from './report_persons.js';
+import { report } from './reports.js';
+import { exampleLinks } from './trend_examples.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
@@ -147,20 +149,37 @@ function totalsTable(catalog, rows, params, open) {
   );
 }
 
+/**
+ * The server ranks lines by the measure. Compared events keep the order in which they were chosen
+ * instead, and each its colour if there are enough.
+ * @param {Json[]} points @param {URLSearchParams} params
+ */
+function chartedLines(points, params) {
+  const chosen = params.get('by') === 'event' ? eventsOf(params) : [];
+  return groups(points)
+    .map(([value, own]) => ({ value, points: own, place: chosen.indexOf(String(value)) }))
+    .sort((a, b) => a.place - b.place)
+    .map(({ place, ...line }) => ({
+      ...line,
+      colour: place >= 0 && chosen.length <= SERIES_MAX ? place : undefined,
+    }));
+}
+
 /** @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request */
 export function trendCards(catalog, result, params, request) {
   if (!result.totals.some((/** @type {Json} */ { events }) => events))
     return div('card', nothingFound());
   const { measure, sum } = measureOf(catalog, params);
-  const lines = groups(result.points);
-  const starts = lines[0][1].map(({ start }) => start);
+  const lines = chartedLines(result.points, params);
+  const starts = lines[0].points.map(({ start }) => start);
   const interval = intervalOf(params);
   const totals = totalsWithRest(result);
   /** @param {Json} row */
   const open = (row) => showPersons(catalog, result, params, request, row);
   /** @type {import('./chart.js').Series[]} */
-  const series = lines.map(([value, points]) => ({
+  const series = lines.map(({ value, points, colour }) => ({
     name: lineName(value, params),
+    colour,
     values: points.map((point) => point[measure] ?? NaN),
     select: isShared ? undefined : (at) => open(points[at]),
   }));
@@ -169,7 +188,7 @@ export function trendCards(catalog, result, params, request) {
     card(
       {
         title: lineName(null, params),
-        note: `${capitalize(measure)}${sum ? ` of ${sum}` : ''} per ${interval}${charted}`,
+        note: `${capitalize(measure)}${sum ? ` of ${catalog.labels.get(sum) ?? sum}` : ''} per ${interval}${charted}`,
         actions: [
           csvButton('trend chart', result.points, 'Chart CSV'),
           csvButton('trend totals', totals, 'Totals CSV'),
@@ -263,6 +282,7 @@ export const trendsTab = withCatalog((catalog) => ({
       sum && nameChoice('Of property', numbers, sum, (of) => update({ of })),
       intervalChoice(params, update),
       breakdownChoice(catalog, params, update, true),
+      exampleLinks(catalog, params),
     );
   },
   render: (result, params, _update, request) => trendCards(catalog, result, params, request),

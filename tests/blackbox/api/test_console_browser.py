@@ -12,11 +12,12 @@ from waiting import HANG_SECONDS
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan, pytest.mark.costly]
 
 
-def run_in_chromium(workdir, script):
+def run_in_chromium(workdir, script, **variables):
     browser = shutil.which(os.environ.get("CHROMIUM", "chromium-headless-shell"))
     assert browser, "install chromium-headless-shell, or name the program in CHROMIUM"
     subprocess.run([ROOT / "scripts/npm-install", "build/console", "tests/console"], check=True, timeout=HANG_SECONDS)
-    env = {**os.environ, **environment(), "TALLYMAN": str(BINARY), "CHROMIUM": browser, "WORK": str(workdir)}
+    env = {**os.environ, **environment(), "TALLYMAN": str(BINARY), "CHROMIUM": browser, "WORK": str(workdir),
+           **variables}
     # timeout signals the whole process group, which includes the server.
     subprocess.run(["timeout", "1800", "node_modules/node/bin/node", "--test-reporter=spec", script],
                    cwd=ROOT / "build/console", env=env, check=True)
@@ -28,3 +29,8 @@ def test_the_console_in_chromium(workdir):
 
 def test_each_role_uses_its_first_page(workdir):
     run_in_chromium(workdir, "roles.mjs")
+
+
+def test_reports_are_remembered_shared_and_usable_by_keyboard(workdir):
+    subprocess.run([ROOT / "scripts/sdk"], check=True, timeout=HANG_SECONDS)
+    run_in_chromium(workdir, "reports.mjs", POSTHOG_JS=str(ROOT / "build/posthog-js"))
