@@ -27,7 +27,7 @@ let now = Date.now();
 const wait = (seconds) => page.clock.setFixedTime(now += 1000 * seconds);
 // Nor can the time that a report takes, since this makes every response new.
 const withoutAge = async (route) => {
-  const response = await route.fetch();
+  const response = await route.fetch({ timeout: HANG_MS });
   await route.fulfill({ response, headers: { ...response.headers(), date: new Date(0).toUTCString() } });
 };
 
@@ -93,7 +93,7 @@ test('Back, a removed filter and a baseline need no request for a minute', async
 
 test('a result that was old on arrival is forgotten sooner', async () => {
   await page.route(REPORT, async (route) => {
-    const response = await route.fetch();
+    const response = await route.fetch({ timeout: HANG_MS });
     const date = new Date(Date.parse((await response.json()).made_at) + 30000).toUTCString();
     await route.fulfill({ response, headers: { ...response.headers(), date } });
   });
@@ -183,12 +183,14 @@ test('Details and the CSV have each row’s bounce rate and session length', asy
 
 test('typing chooses an option, and a dialog gives the focus back', async () => {
   await arrive(`projects/site/trends?${WEEK}`);
-  // The keys have one timestamp, because the browser starts a new word after a second's pause.
+  // The keys have their own timestamps, because the browser starts a new word after a second's pause.
   const session = await page.context().newCDPSession(page);
   const type = async (name, word) => {
     await page.getByRole('combobox', { name }).focus();
-    const timestamp = Date.now() / 1000;
-    for (const text of word) await session.send('Input.dispatchKeyEvent', { type: 'char', text, timestamp });
+    const start = Date.now() / 1000;
+    for (const [at, text] of [...word].entries()) {
+      await session.send('Input.dispatchKeyEvent', { type: 'char', text, timestamp: start + 0.4 * at });
+    }
   };
   // Both names begin with the same letter, so the second letter must follow the first redraw.
   await type('Event', 'op');
@@ -292,7 +294,7 @@ test('the list of projects loads the visitors of visible rows, one at a time', a
     const id = projectOf(route.request());
     if (id === 'a3') return route.fulfill({ status: 503, json: { message: 'the engine is starting' } });
     most = Math.max(most, ++running);
-    const json = await (await route.fetch()).json();
+    const json = await (await route.fetch({ timeout: HANG_MS })).json();
     running--;
     return route.fulfill({ json: id === 'a4' ? { ...json, sample_share: 0.25 } : json });
   });
