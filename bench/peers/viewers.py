@@ -26,6 +26,7 @@ class Visit:
 class Link:
     port: int
     key: str
+    reports: set[bytes] = dataclasses.field(default_factory=set)  # each run has its own made_at
 
     async def fetch(self, method: str, path: str, body: str = "") -> tuple[int, dict[str, str], bytes]:
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
@@ -57,4 +58,6 @@ class Link:
             began = time.monotonic()
             return await asyncio.gather(*(self.visit(request, began) for request in requests))
 
-        return asyncio.run(crowd())
+        visits = asyncio.run(crowd())
+        self.reports.update(visit.body for visit in visits if visit.status == 200)
+        return visits

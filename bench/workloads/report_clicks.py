@@ -27,6 +27,7 @@ from tests.blackbox.support.ports import free_port
 STEPS = os.environ.get("STEPS", "embedded external viewers").split()
 ENGINES = [step for step in STEPS if step != "viewers"]
 VIEWERS = 200
+PAIRS = 2 * ROUNDS + 4  # an even number
 ZONES = ["Europe/Berlin", "Europe/London", "Europe/Kyiv", "America/New_York", "America/Chicago", "America/Vancouver",
          "America/Sao_Paulo", "Africa/Lagos", "Asia/Kolkata", "Asia/Singapore", "Asia/Tokyo", "Australia/Sydney"]
 GROUPS = [*(f"/section{n}/:id/*" for n in range(9)), "/products/:id"]
@@ -115,21 +116,29 @@ def compare(ours: Server, theirs: Server) -> None:
         show(name, [cost(ours, name) + cost(theirs, name) for _ in range(1 + ROUNDS)])
 
 
-def statements(server: Server) -> int:
-    """How many statements the engine has begun, including this one."""
-    return int(server.sql("SELECT sum(value) FROM system.events WHERE event = 'InitialQuery'"))
+def compare_fresh_report(ours: Server, theirs: Server) -> None:
+    """Going first in a pair changes the CPU time more than the build does, so the builds take turns at it."""
+    rounds: list[tuple[float, ...]] = []
+    for number in range(1 + PAIRS):
+        costs = {server: cost(server, "traffic", **viewers.PAGE) for server in (ours, theirs)[::(-1) ** number]}
+        rounds.append(costs[ours] + costs[theirs])
+    show("traffic, as a page asks for it", rounds)
+    ratios = [cpu / their_cpu for _, cpu, _, their_cpu in rounds[1:]]
+    print("  CPU ratio of each pair:", *(f"{ratio:.2f}" for ratio in ratios))
+    print(f"  geometric mean {statistics.geometric_mean(ratios):.2f}; the target is at most 1.05")
 
 
 def open_link(server: Server, link: viewers.Link, name: str, request: dict[str, Any], zones: list[str]) -> float:
     """Prints how the crowd fared, and returns the seconds until its last viewer was served."""
-    before, loop = statements(server), server.loop_seconds()
+    clock, known = server.engine_clock(), len(link.reports)
+    engine, loop = time.clock_gettime(clock), server.loop_seconds()
     visits = link.open([request | viewers.SHARING | {"timezone": zones[n % len(zones)]} for n in range(VIEWERS)])
-    ran, loop = statements(server) - before - 1, server.loop_seconds() - loop
+    engine, loop = time.clock_gettime(clock) - engine, server.loop_seconds() - loop
     if failed := [visit for visit in visits if visit.status != 200]:
         raise RuntimeError(f"{name}: {len(failed)} viewers were not served: {failed[0].body!r}")
     last = max(visit.seconds for visit in visits)
-    print(f"  {name:32}{last:9.3f}{len({visit.body for visit in visits}):9}{ran:12}"
-          f"{sum(visit.retries for visit in visits):9}{loop:10.3f}", flush=True)
+    print(f"  {name:32}{last:9.3f}{len(link.reports) - known:13}{sum(visit.retries for visit in visits):6}"
+          f"{engine:12.3f}{loop:10.3f}", flush=True)
     return last
 
 
@@ -139,7 +148,7 @@ def measure_viewers(server: Server, port: int) -> None:
         key = server.api("projects/bench/keys", {"kind": "service", "name": "link", "scopes": ["reports:read"]})
         return viewers.Link(port, key["token"])
 
-    print(f"{f'{VIEWERS} viewers':34}{'seconds':>9}{'results':>9}{'statements':>12}{'429s':>9}{'loop CPU':>10}")
+    print(f"{f'{VIEWERS} viewers':34}{'seconds':>9}{'new reports':>13}{'429s':>6}{'engine CPU':>12}{'loop CPU':>10}")
     ratios = []
     for _ in range(ROUNDS):
         link = new_link()
@@ -174,9 +183,7 @@ def main(build: pathlib.Path) -> None:
             ours.wait_until_idle()
             theirs.wait_until_idle()
             print(f"{f'embedded, {EVENTS + TINY} events':34}{'seconds':>9}{'against':>9}{'ratio':>7}{'CPU ratio':>11}")
-            for name in ("traffic", "traffic, one referrer", "traffic, in a time zone"):
-                show(name, [cost(ours, name, **viewers.PAGE) + cost(theirs, name, **viewers.PAGE)
-                            for _ in range(1 + ROUNDS)])
+            compare_fresh_report(ours, theirs)
             measure_viewers(ours, port)
     print(f"load average {os.getloadavg()[0]:.1f}")
 
