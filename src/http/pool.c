@@ -17,6 +17,8 @@
 
 /* Waking a worker costs about as much as a task, so one is woken for this many. */
 #define TASKS_PER_WAKE 8
+/* A loop that is about to sleep has time for that, so fewer are enough. */
+#define TASKS_PER_IDLE_WAKE 2
 
 static void list_add(struct http_job_list *list, struct http_job *job)
 {
@@ -76,6 +78,16 @@ void http_task_offer(struct http_pool *p, struct http_task *task)
     task->state = HTTP_TASK_OFFERED;
     TAILQ_INSERT_TAIL(&p->tasks, task, link);
     bool wake = ++p->task_count % TASKS_PER_WAKE == 0;
+    mutex_unlock(&p->lock);
+    if (wake) {
+        cond_signal(&p->more);
+    }
+}
+
+void http_tasks_start(struct http_pool *p)
+{
+    mutex_lock(&p->lock);
+    bool wake = p->task_count >= TASKS_PER_IDLE_WAKE;
     mutex_unlock(&p->lock);
     if (wake) {
         cond_signal(&p->more);

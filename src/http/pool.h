@@ -69,6 +69,8 @@ struct http_request;
 struct http_pool *http_pool_of(const struct http_request *req);
 /* Loop thread. Never fails. http_task_finish must follow before the pool stops. */
 void http_task_offer(struct http_pool *p, struct http_task *task);
+/* Loop thread, before it sleeps: lets a worker run the offered tasks meanwhile. */
+void http_tasks_start(struct http_pool *p);
 /* Loop thread. Returns when the task has run. Blocks only while a worker is running it. */
 void http_task_finish(struct http_pool *p, struct http_task *task);
 

@@ -283,6 +283,7 @@ void http_again(struct http_server *s)
 void http_again_within(struct http_server *s, unsigned ms)
 {
     s->again_ms = s->now_ms + ms;
+    http_tasks_start(&s->pool);
 }
 
 /* ---- the turn ---- */

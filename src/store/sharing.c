@@ -33,6 +33,11 @@ unsigned sharing_wait_ms(const struct store *s)
     return now_ns < until_ns ? (unsigned)((until_ns - now_ns) / NS_PER_MS) : 0;
 }
 
+unsigned sharing_expected(const struct store *s)
+{
+    return s->sharing.expected;
+}
+
 bool sharing_needs_count(const struct store *s)
 {
     return s->sharing.ended != 0;

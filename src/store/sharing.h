@@ -27,6 +27,8 @@ struct sharing {
 struct store;
 /* How long the next store_turn should wait for more jobs. 0: it should run now. */
 unsigned sharing_wait_ms(const struct store *s);
+/* The number of patient jobs that ends a wait. */
+unsigned sharing_expected(const struct store *s);
 /* After store_turn: true if it has ended patient jobs. The caller then submits the requests that
  * have arrived meanwhile, and calls sharing_count before it sends any response. */
 bool sharing_needs_count(const struct store *s);

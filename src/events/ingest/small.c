@@ -11,6 +11,7 @@
 #include "base/ensure.h"
 #include "events/ingest/decode_internal.h"
 #include "events/ingest/internal.h"
+#include "store/sharing.h"
 
 /* A crafted compressed body costs far more time for each byte than JSON does. */
 #define ENCODED_BYTES_MAX (16u << 10)
@@ -161,11 +162,18 @@ static void offer(struct capture_batch *b)
     http_task_offer(http_pool_of(b->req), &b->task);
 }
 
+/* While browsers share commits, workers have time even for the first request of a transaction. */
+static bool is_busy(const struct capture_batch *b)
+{
+    return b->c->small_open > QUIET_REQUESTS ||
+           (sharing_expected(b->c->store) > QUIET_REQUESTS && capture_is_patient(b));
+}
+
 void capture_start_small(struct capture_batch *b)
 {
     b->small = true;
     b->c->small_open++;
-    if (b->c->small_open > QUIET_REQUESTS && b->c->store != NULL) {
+    if (b->c->store != NULL && is_busy(b)) {
         offer(b);
         return;
     }
