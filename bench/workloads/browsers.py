@@ -101,8 +101,8 @@ class Site:
 def summary(rounds: list[dict[str, float]]) -> dict[str, float]:
     """Merges fall into some rounds only, so the figures that include them are means."""
     def middle(key: str) -> float:
-        average = statistics.fmean if key in ("clickhouse_us", "total_us") else statistics.median
-        return float(average([r[key] for r in rounds]))
+        values = [r[key] for r in rounds]
+        return statistics.fmean(values) if key in ("clickhouse_us", "total_us") else statistics.median(values)
 
     return {key: middle(key) for key in rounds[0]}
 

@@ -97,10 +97,11 @@ def run_trial(build: pathlib.Path, rate: int) -> Trial:
         if SITE:
             shape.append("--random-arrivals")
         wait_for_idle_machine()
-        return observe(site, [str(build / "bench/capture_load"), "--port", str(site.port), "--token", site.token,
-                              *shape, "--batch", batch, "--identify", str(plan.identify),
-                              "--uuid", os.environ.get("UUIDS", "v7"), "--rate", str(rate),
-                              "--seconds", str(SECONDS), "--warmup", "0"], rate)
+        trial = observe(site, [str(build / "bench/capture_load"), "--port", str(site.port), "--token", site.token,
+                               *shape, "--batch", batch, "--identify", str(plan.identify),
+                               "--uuid", os.environ.get("UUIDS", "v7"), "--rate", str(rate),
+                               "--seconds", str(SECONDS), "--warmup", "0"], rate)
+    return trial
 
 
 def main(build: pathlib.Path) -> None:

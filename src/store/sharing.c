@@ -1,3 +1,4 @@
+/* Decides how long patient jobs wait for others. sharing.h explains the rule. */
 #include "store/sharing.h"
 
 #include <sys/param.h>

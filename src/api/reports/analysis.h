@@ -45,7 +45,7 @@ extern const char *const analysis_intervals[], *const analysis_ranges[];
     FIELD(TEXT, "sql", "A statement that gives this result from the events"), DELIVERY_FIELD,      \
     FIELD(NUMBER, "sample_share", "The share of persons that was read. Below 1, the counts are "   \
           "estimates, already scaled up; exact turns that off"),                                   \
-    FIELD(TEXTS, "exclusions", "Which of hosts, paths and persons the project leaves out"),              \
+    FIELD(TEXTS, "exclusions", "Which of hosts, paths and persons the project leaves out"),        \
     FIELD(TIME, "made_at", "When the report was finished")
 // clang-format on
 
