@@ -4,6 +4,7 @@ import http.client
 import json
 import os
 import socket
+import time
 from pathlib import Path
 
 import cluster_kit
@@ -102,6 +103,19 @@ def test_a_stopping_server_responds_on_every_accepted_connection(service):
     service.start()
     assert status_of(later) == 200
     wait_for(lambda: server.metric("tallyman_queue_events") == 6)
+
+
+@without_engine
+def test_a_stopping_server_leaves_a_proxy_time_to_close_its_idle_connection(service):
+    server = service.start()
+    beacon = service.beacon()
+    sent = time.monotonic()
+    idle = service.send(beacon)
+    assert status_of(idle) == 200
+    server.process.terminate()
+    assert idle.recv(1) == b""
+    assert time.monotonic() - sent >= 0.79  # the server counts whole milliseconds
+    assert server.process.wait(HANG_SECONDS) == 0
 
 
 @without_engine

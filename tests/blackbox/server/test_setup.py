@@ -1,9 +1,11 @@
 """tallyman setup: the files that it writes, and real Caddy and nginx running them on loopback."""
 import contextlib
+import getpass
 import http.client
 import json
 import os
 import re
+import signal
 import socket
 import ssl
 import subprocess
@@ -16,6 +18,7 @@ from waiting import HANG_SECONDS, wait_for
 pytestmark = pytest.mark.no_engine
 URL = "https://tally.example"
 PAGE = (ROOT / "docs/operations/production.md").read_text()
+WORKERS = "worker_processes 2;\n"
 OTHER_SITE = "# tally.example comes later\nother.example {\n\trespond tally.example\n}"
 
 
@@ -90,7 +93,7 @@ def test_the_example_is_the_nginx_site_that_setup_writes(files):
     assert "/etc/letsencrypt/live/tally.example/fullchain.pem: No such file" in files.refused("--proxy", "nginx")
     files.certificate.touch()
     files.key.touch()
-    (files.folder.parent / "nginx.conf").write_text("worker_processes 2;\n")
+    (files.folder.parent / "nginx.conf").write_text(WORKERS)
     files.setup("--proxy", "nginx", *files.own_certificate)
     written = files.proxy.read_text()
     for path, name in ((files.certificate, "fullchain"), (files.key, "privkey")):
@@ -191,11 +194,14 @@ def nginx(files, port):
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
                     "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-out", files.certificate,
                     "-keyout", files.key], check=True, capture_output=True, timeout=HANG_SECONDS)
+    (files.folder.parent / "nginx.conf").write_text(WORKERS)  # where setup looks
     files.setup("--proxy", "nginx", *files.own_certificate, url=f"https://localhost:{port}")
-    site = re.sub(r"listen (.*\n).*listen .*\n", r"listen 127.0.0.1:\1", files.proxy.read_text())
+    (files.folder / "site.conf").write_text(re.sub(r"listen (.*\n).*listen .*\n", r"listen 127.0.0.1:\1",
+                                                   files.proxy.read_text()))
     temp = "".join(f"{name}_temp_path {name};\n" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    (files.folder / "nginx.conf").write_text("daemon off; master_process off; pid pid; error_log stderr;\nevents {}\n"
-                                             f"http {{\naccess_log off;\n{temp}{site}}}\n")
+    (files.folder / "nginx.conf").write_text(
+        f"daemon off; user {getpass.getuser()}; pid pid; error_log stderr;\nevents {{}}\n"
+        f"http {{\naccess_log off;\n{temp}include {files.folder.parent}/*/site.conf;\n}}\n{WORKERS}")
     return ["/usr/sbin/nginx", "-p", files.folder, "-c", "nginx.conf"], files.certificate
 
 
@@ -221,20 +227,27 @@ class Public:
             return Answer(connection.getresponse())
 
 
+@contextlib.contextmanager
+def running_proxy(files, command, *sites):
+    env = {"HOME": str(files.folder), "PATH": os.environ["PATH"], "LD_PRELOAD": os.environ.get("LD_PRELOAD", "")}
+    with subprocess.Popen(command, env=env) as proxy:
+        try:
+            for public in sites:
+                wait_for(public.ready, "the proxy")
+            yield
+        finally:
+            proxy.send_signal(signal.SIGTERM if "nginx" in command[0] else signal.SIGKILL)  # nginx ends its workers
+
+
 @pytest.fixture(params=[caddy, nginx])
 def deployment(request, files, make_server):
     port, upstream = free_port(), free_port()
     files.settings.write_text(json.dumps({"listen": f"127.0.0.1:{upstream}"}))
     command, authority = request.param(files, port)
     server = make_server("--config", str(files.settings), port=upstream)
-    env = {"HOME": str(files.folder), "PATH": os.environ["PATH"], "LD_PRELOAD": os.environ.get("LD_PRELOAD", "")}
-    with subprocess.Popen(command, env=env) as proxy:
-        try:
-            public = Public(port, authority)
-            wait_for(public.ready, "the proxy")
-            yield server, public
-        finally:
-            proxy.kill()
+    public = Public(port, authority)
+    with running_proxy(files, command, public):
+        yield server, public
 
 
 @pytest.mark.integration
