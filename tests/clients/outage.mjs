@@ -1,12 +1,10 @@
 // A site must keep working while its analytics server is stopped or hangs, directly and behind the sites of `setup`.
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import fs from 'node:fs'
-import https from 'node:https'
 import { consoleSnippets, guideSnippet, isUpload, printedSnippets, withAddress, withToken } from './printed.mjs'
 import { healthCheckSnippet, loaderSnippet } from './released_snippets.mjs'
 import { newVisitor, startApp } from './router_app.mjs'
-import { freePort, HANG_MS, Process, TALLYMAN, Tallyman, until } from './server.mjs'
+import { Tallyman, until } from './server.mjs'
+import { PROXIES, startProxy } from './setup_site.mjs'
 import { standalone } from './standalone.mjs'
 
 // The proxies hold other requests for a minute or more, so a page that waits for one misses this limit.
@@ -124,45 +122,10 @@ standalone('outage: a cached SDK starts without the server, and keeps an opt-out
   await Promise.all(pages.map(close))
 }, { pool: 'browser' })
 
-// Each writes a configuration that keeps the site on loopback, and returns the command that runs it.
-const PROXIES = {
-  caddy(dir, site) {
-    const options = 'admin off\nauto_https disable_redirects\nskip_install_trust\ndefault_bind 127.0.0.1\ngrace_period 1s'
-    fs.writeFileSync(`${dir}/Caddyfile`, `{\n${options}\n}\n${site}`)
-    return ['caddy', 'run', '--adapter', 'caddyfile', '--config', `${dir}/Caddyfile`]
-  },
-  nginx(dir, site) {
-    const temp = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`)
-    fs.writeFileSync(`${dir}/nginx.conf`, `daemon off; master_process off; pid pid; error_log stderr; events {}
-      http { access_log off; ${temp.join(' ')}\n${site.replace(/listen (.*\n).*listen .*\n/, 'listen 127.0.0.1:$1')}}`)
-    return ['/usr/sbin/nginx', '-p', dir, '-c', 'nginx.conf']
-  },
-}
-
-async function startProxy(world, name, server) {
-  const dir = fs.mkdtempSync(`${world.dir}/${name}`)
-  const url = `https://127.0.0.1:${await freePort()}`
-  const run = (program, ...args) => execFileSync(program, args, { cwd: dir, stdio: 'pipe', timeout: HANG_MS })
-  run('openssl', 'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-subj', '/CN=test',
-    '-addext', 'subjectAltName=IP:127.0.0.1', '-out', 'cert.pem', '-keyout', 'key.pem')
-  fs.writeFileSync(`${dir}/tallyman.json`, JSON.stringify({ listen: new URL(server.url).host }))
-  run(TALLYMAN, 'setup', '--public-url', url, '--config', 'tallyman.json', '--proxy', name, '--proxy-config', 'site',
-    '--certificate', `${dir}/cert.pem`, '--certificate-key', `${dir}/key.pem`)
-
-  const command = PROXIES[name](dir, fs.readFileSync(`${dir}/site`, 'utf8'))
-  const proxy = new Process(`${dir}.log`)
-  world.closing.push(() => proxy.stop())
-  await proxy.launch('env', [`HOME=${dir}`, ...command], () => new Promise((resolve, reject) => {
-    const options = { ca: fs.readFileSync(`${dir}/cert.pem`), agent: false }
-    https.get(`${url}/readyz`, options, (res) => resolve(res.resume().statusCode === 200)).on('error', reject)
-  }))
-  return url
-}
-
 for (const name of Object.keys(PROXIES)) {
   standalone(`outage: behind ${name}, scripts fail quickly and events wait`, async (world) => {
     const { server, token } = await startServer(world, `behind-${name}`)
-    const host = await startProxy(world, name, server)
+    const { url: host } = await startProxy(world, name, server)
     const { url, addSite } = await startApp(world)
     await addSite('/loader', `${loaderSnippet(host, token)}<script>window.posthog?.capture('loader')</script>`, 'path')
     await addSite('/checking', `${healthCheckSnippet(host, token)}<script>posthog.capture('checking')</script>`, 'path')

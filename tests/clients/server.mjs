@@ -134,6 +134,12 @@ export class Process {
     return this
   }
 
+  async kill() {
+    this.child.kill('SIGKILL')
+    this.child = undefined
+    await this.ended
+  }
+
   // SIGTERM; the exit code must be 0.
   async stop() {
     if (!this.child) return
@@ -154,9 +160,12 @@ export class Tallyman extends Process {
   }
 
   async start(...args) {
-    const port = await freePort()
-    this.url = `http://127.0.0.1:${port}`
-    const serve = ['serve', '--data', this.data, '--listen', `127.0.0.1:${port}`, ...args]
+    this.url = `http://127.0.0.1:${await freePort()}`
+    return this.startAtSameAddress(...args)
+  }
+
+  async startAtSameAddress(...args) {
+    const serve = ['serve', '--data', this.data, '--listen', new URL(this.url).host, ...args]
     return this.launch(TALLYMAN, serve, async () => (await request(`${this.url}/readyz`)).status === 200)
   }
 
