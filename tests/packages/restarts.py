@@ -114,7 +114,7 @@ def refuses(port):
 
 
 def upgrade():
-    sh("dpkg --install old/*.deb; tallyman --version | grep -F 0.7.0")
+    sh("dpkg --install old/*.deb; tallyman --version | grep -F 0.8.0")
     eventually(lambda: sh("tallyman project list --json"), "the released server")
     visitors = Visitors()
     visitors.send(DIRECT)
@@ -122,7 +122,7 @@ def upgrade():
     assert visitors.accepted
     sh(f"{SETUP}; dpkg --install ./tallyman_*.deb; tallyman project list | grep site")
     assert (show("Type"), show("NFileDescriptorStore")) == ("notify", "1")
-    sh(f"{SETUP}; grep response_header_timeout /etc/caddy/Caddyfile")
+    sh(f"{SETUP}; grep keepalive_idle_conns_per_host /etc/caddy/Caddyfile")
     # Without TLS, whose handshakes would overload the emulator.
     sh("sed -i s,https://tally.example,http://127.0.0.1, /etc/caddy/Caddyfile; systemctl start caddy")
     return visitors

@@ -20,12 +20,12 @@ def upgraded(workdir, proxy, request):
     yield from support.released_server("a29c86f3", workdir, request.param, proxy.flags)
 
 
-def check_the_deleted_file_stays_deleted(server):
-    support.wait_for_delivery(server, [RELEASED["waiting_file"]])
+def check_the_deleted_file_stays_deleted(server, released):
+    support.wait_for_delivery(server, [released["waiting_file"]])
     delivered = support.delivered_files(server.data.parent).values()
     assert "trailer" in delivered and "outtake" not in delivered
-    id = RELEASED["deleted_file"]["object_id"]
-    assert server.get(f"/api/v1/receipts/{id}").json == RELEASED["deleted_file"]
+    id = released["deleted_file"]["object_id"]
+    assert server.get(f"/api/v1/receipts/{id}").json == released["deleted_file"]
     assert support.send(server, "DELETE", f"/api/v1/artifacts/{id}").status == 204
     assert holders(server.data, ["trailer"]) and not holders(server.data, ["outtake"])
 
@@ -38,7 +38,7 @@ def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgra
         check_interface(upgraded, RELEASED, later_scopes=())
     check_work_finishes(site, RELEASED)
     check_status_fields(site, RELEASED)
-    check_the_deleted_file_stays_deleted(upgraded)
+    check_the_deleted_file_stays_deleted(upgraded, RELEASED)
     check_history_continues(upgraded)
     upgraded.cli("backup", "backup", check=0)
     upgraded.cli("verify", "--chain", check=0)

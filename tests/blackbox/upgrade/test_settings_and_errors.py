@@ -8,8 +8,10 @@ import upgrade_support as support
 from conftest import ROOT
 from upgrade_support import assert_contains
 
+RELEASES = ["9e08048", "20aeac3", "bbfbfa79", "edfd2b29", "17d18e1b", "70b9c61e", "c713889b", "a29c86f3", "b668abf0"]
 
-@pytest.fixture(params=["9e08048", "20aeac3", "bbfbfa79", "edfd2b29", "17d18e1b", "70b9c61e", "c713889b", "a29c86f3"])
+
+@pytest.fixture(params=RELEASES)
 def released(request):
     return support.recording(request.param)
 
@@ -31,7 +33,7 @@ def test_released_error_codes_keep_their_status_and_retry_advice(released):
     assert [row for row in released["errors"] if row not in current] == []
 
 
-@pytest.mark.parametrize("release", ["20aeac3", "bbfbfa79", "edfd2b29", "17d18e1b", "70b9c61e", "c713889b", "a29c86f3"])
+@pytest.mark.parametrize("release", RELEASES[1:])
 def test_released_commands_and_flags_exist(release):
     commands = support.recording(release)["commands"]
     assert set(commands) - set(interface.listed_commands()) == set()

@@ -1,0 +1,90 @@
+"""The current build opens and restores the data of release b668abf0 (0.8.0), and keeps what its commands print.
+
+make_b668abf0.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
+"""
+import json
+import shutil
+
+import pytest
+
+import test_20aeac3
+import upgrade_support as support
+from test_a29c86f3 import check_the_deleted_file_stays_deleted
+from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from waiting import wait_for
+from world_20aeac3 import StoredHook
+from world_70b9c61e import Site
+from world_b668abf0 import PROXIES, append_orders, run_setup
+from world_bbfbfa79 import bucket_options
+
+RELEASED = support.recording("b668abf0")
+proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
+
+
+@pytest.fixture
+def upgraded(workdir, proxy, request):
+    yield from support.released_server("b668abf0", workdir, request.param, proxy.flags)
+
+
+@pytest.mark.costly
+@both_copies
+def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded):
+    site = open_whole(upgraded, Site, RELEASED)
+    if not upgraded.is_restored:
+        check_interface(upgraded, RELEASED, later_scopes=())
+        shutil.rmtree(upgraded.data / "offsite/copy")  # it keeps erased data until the next backup to the bucket
+    check_work_finishes(site, RELEASED)
+    if not upgraded.is_restored:  # a restored directory has made no backup to the bucket
+        check_status_fields(site, RELEASED)
+    check_the_deleted_file_stays_deleted(upgraded, RELEASED)
+    check_history_continues(upgraded)
+    upgraded.cli("backup", "backup", check=0)
+    upgraded.cli("verify", "--chain", check=0)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("upgraded", ["data"], indirect=True)
+def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, minio, proxy, workdir):
+    bucket = minio.bucket("backups")  # the data directory knows its bucket by name
+    support.load_bucket(bucket, workdir)
+    options = bucket_options(minio, bucket, workdir)
+    support.wait_for_engine(upgraded.start())
+    assert json.loads(upgraded.cli("backup", *options, "--json", check=0).stdout)["number"] == 3
+    assert upgraded.stop() == 0
+    upgraded.offline("verify", "--backup", *options, "--number", "1", check=0)
+    for number in "23":
+        restored = support.FixtureServer(workdir, f"restored-{number}", proxy.flags)
+        restored.cli("restore", *options, "--number", number, "--verify", check=0)
+        try:
+            check_work_finishes(open_whole(restored, Site, RELEASED), RELEASED)
+            check_history_continues(restored)
+        finally:
+            restored.stop()
+
+
+@pytest.mark.integration
+@both_copies
+def test_a_webhook_stays_limited_to_its_sources(upgraded, proxy):
+    upgraded.args += ["--no-engine"]
+    hook = StoredHook(Site(upgraded.start(), RELEASED), RELEASED["limited_webhook"])
+    upgraded.cli("sinks", "resume", check=0)
+    assert hook.do("resume", reviewed=True)["sources"] == ["invoices", "payments"]
+    append_orders(upgraded, "later")
+
+    def orders():
+        return [(item["data"]["batch_id"], item["data"]["source"]) for item in proxy.receiver.items
+                if item["data"].get("stream") == "orders"]
+
+    wait_for(lambda: ("later", "payments") in orders())
+    assert orders() == [(name, source) for name in ("backlog", "later") for source in ("invoices", "payments")]
+
+
+@pytest.mark.parametrize("name", PROXIES)
+def test_setup_replaces_the_released_site(workdir, name):
+    released = RELEASED["setup"][name]
+    for file, text in released.items():
+        (workdir / file).write_text(text)
+    updated = run_setup(workdir, name)
+    (workdir / "site").unlink()
+    assert updated == run_setup(workdir, name) and updated["tallyman.json"] == released["tallyman.json"]
+    assert "400ms" in updated["site"] and "400ms" not in released["site"]
