@@ -315,7 +315,10 @@ static void begin_stop(struct http_server *s)
         if (c->away) {
             http_away_stop(c);
         }
-        http_conn_set_dirty(c); /* flush ends it where it is idle */
+        /* A flush would restart the idle time, which drain.c waits for. */
+        if (!s->hands_over || !http_conn_idle(c)) {
+            http_conn_set_dirty(c); /* flush ends it where it is idle */
+        }
         c = next;
     }
 }
@@ -420,6 +423,7 @@ static void flush_dirty(struct http_server *s)
 {
     struct http_conn *c = TAILQ_FIRST(&s->dirty);
 
+    s->now_ms = os_clock_mono_ns() / 1000000; /* idle times begin now, not before a slow commit */
     while (c != NULL) {
         TAILQ_REMOVE(&s->dirty, c, dirty_link);
         c->dirty = false;
