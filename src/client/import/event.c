@@ -35,8 +35,9 @@ int import_options_prepare(struct import_options *o, struct err *e)
     int r = o->timezone != NULL ? import_zone_load(&o->zone, o->timezone, e) : 0;
     bool local = false;
 
-    if (o->attempt != NULL && o->attempt[0] == '\0') {
-        return err_set(e, ERR_USAGE, "--attempt needs a name, such as 2");
+    /* Any name stores every row again, also the `--` or misspelt flag after an unset variable. */
+    if (o->attempt != NULL && (o->attempt[0] == '\0' || o->attempt[0] == '-')) {
+        return err_set(e, ERR_USAGE, "--attempt needs a name without a leading dash, such as 2");
     }
     if (r != 0 || o->before == NULL) {
         return r;

@@ -61,6 +61,14 @@ def test_a_value_may_still_look_like_an_option(server):
         assert name() == wanted
 
 
+@pytest.mark.parametrize("swallowed", ["--", "--dryrun"])
+def test_an_attempt_without_its_name_does_not_import_again(server, workdir, swallowed):
+    rows = workdir / "rows.csv"
+    rows.write_text("event,distinct_id,timestamp\npaid,bob,2024-01-01T00:00:00Z\n")
+    refused = server.cli("import", "shop", "--attempt", swallowed, rows, check=2)
+    assert refused.stdout == "" and "--attempt needs a name" in refused.stderr
+
+
 # ---- empty values ----
 
 def test_an_empty_filter_of_follow_selects_everything_with_a_warning(server):
