@@ -37,10 +37,10 @@
 static const struct problem_kind remainder_blocks = {
     .code = "uploads_no_space",
     .title = "Files that wait for a merge hold the space that an upload needs",
-    .remedy = "Free space, or lower the project's `package_target` and trigger with `tallyman "
-              "project set PROJECT --package-target SIZE --package-trigger SIZE`. The space "
-              "returns when the packages are delivered and their retention ends. This clears ten "
-              "minutes after the files last blocked an upload."};
+    .remedy = "Free space, or lower the project's `package_target` and trigger below the waiting "
+              "bytes with `tallyman project set PROJECT --package-target SIZE --package-trigger "
+              "SIZE`. The space returns when the packages are delivered and their retention ends. "
+              "This stays listed for ten minutes, so change nothing once uploads are accepted."};
 
 /* What one project, or one address, is promised. */
 struct room_share {
