@@ -234,7 +234,7 @@ test('compared events keep their colours, and Refresh offers a new event', async
   await shows(page.locator('.totals td:first-child'), ['renewal']);
 
   await open(`projects/site/trends?event=order&filter:gt.amount=5&${WEEK}`);
-  await see('A numeric filter never matches a text such as 1,299.00');
+  await see('a numeric filter never matches a text such as 1,299.00');
 });
 
 test('a shared page shares results, also for its live count, and retries a 429', async () => {

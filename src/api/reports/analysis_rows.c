@@ -92,39 +92,59 @@ static bool counts_anyone(struct slice row, const char *column)
     return false;
 }
 
-/* Appends the names in a filter object, if any, after `opening`. */
-static void put_names(struct buf *hint, struct slice filters, const char **opening)
+/* Appends the names that the filter objects test, if any. Returns the kinds of their tests. */
+static unsigned put_tested(struct buf *hint, const char *owner, const struct slice *filters,
+                           size_t count)
 {
-    struct json_iter members = json_iter_object(filters);
+    struct buf names = {0};
+    unsigned kinds = 0;
 
-    for (struct slice name, value; json_next_member(&members, &name, &value); *opening = ", ") {
-        buf_put_cstr(hint, *opening);
-        json_unescape(name, hint);
+    for (size_t i = 0; i < count; i++) {
+        struct json_iter members = json_iter_object(filters[i]);
+
+        for (struct slice name, test; json_next_member(&members, &name, &test);) {
+            buf_put_cstr(&names, kinds != 0 ? ", " : "");
+            json_unescape(name, &names);
+            kinds |= filter_test_kinds(test);
+        }
     }
+    if (kinds != 0) {
+        buf_printf(hint, "; a filter must match %sthe %s's ", kinds == TEST_EXACT ? "exactly " : "",
+                   owner);
+        buf_put_slice(hint, buf_slice(&names));
+    }
+    hint->failed |= names.failed;
+    buf_free(&names);
+    return kinds;
 }
 
 static void put_filter_advice(struct buf *hint, const struct call *call, int64_t step)
 {
-    const char *first = "; a filter must match exactly the event's ", *opening = first;
-    struct slice filters;
+    struct slice filters[2], each;
+    size_t count = 0;
 
     if (step == 0 && call_input(call, "filters")->given) {
-        put_names(hint, call_input(call, "filters")->text, &opening);
+        filters[count++] = call_input(call, "filters")->text;
     }
     if (is_operation(call, "get-funnel") && call_input(call, "step_filters")->given) {
         struct json_iter steps = json_iter_array(call_input(call, "step_filters")->text);
 
-        for (int64_t i = 0; json_next_element(&steps, &filters); i++) {
-            put_names(hint, i == step ? filters : SLICE("{}"), &opening);
+        for (int64_t i = 0; json_next_element(&steps, &each); i++) {
+            if (i == step) {
+                filters[count++] = each;
+            }
         }
     }
-    if (opening != first) {
+    unsigned kinds = put_tested(hint, "event", filters, count);
+    if (kinds != 0) {
         buf_put_cstr(hint, " (the traffic report's page is $page, and person_filters reads profile "
                            "values)");
     }
-    opening = "; a filter must match exactly the profile's ";
     if (call_input(call, "person_filters")->given) {
-        put_names(hint, call_input(call, "person_filters")->text, &opening);
+        kinds |= put_tested(hint, "profile", &call_input(call, "person_filters")->text, 1);
+    }
+    if ((kinds & TEST_NUMERIC) != 0) {
+        buf_put_cstr(hint, "; a numeric filter never matches a text such as 1,299.00");
     }
 }
 

@@ -234,6 +234,37 @@ static int put_bound(struct buf *sql, const struct filter *f, const struct filte
     return 0;
 }
 
+/* An unknown operator gets the entry without a name. */
+static const struct filter_operator *find_operator(struct slice name)
+{
+    const struct filter_operator *op = operators;
+
+    while (op->name != NULL && !json_string_is(name, slice_cstr(op->name))) {
+        op++;
+    }
+    return op;
+}
+
+unsigned filter_test_kinds(struct slice test)
+{
+    if (json_type_of(test) != JSON_OBJECT) {
+        return TEST_EXACT;
+    }
+    struct json_iter members = json_iter_object(test);
+    unsigned kinds = 0;
+
+    for (struct slice name, value; json_next_member(&members, &name, &value);) {
+        const struct filter_operator *op = find_operator(name);
+
+        if (op->sign != NULL) {
+            kinds |= TEST_NUMERIC;
+        } else {
+            kinds |= op->comparison == EQUALS ? TEST_EXACT : TEST_PARTIAL;
+        }
+    }
+    return kinds;
+}
+
 static int put_operators(struct call *call, struct buf *sql, struct filter *f, struct slice test,
                          struct err *e)
 {
@@ -242,11 +273,8 @@ static int put_operators(struct call *call, struct buf *sql, struct filter *f, s
     size_t count = 0;
 
     for (struct slice name, value; json_next_member(&members, &name, &value); count++) {
-        const struct filter_operator *op = operators;
+        const struct filter_operator *op = find_operator(name);
 
-        while (op->name != NULL && !json_string_is(name, slice_cstr(op->name))) {
-            op++;
-        }
         if (op->name == NULL) {
             count = 0;
             break;

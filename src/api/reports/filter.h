@@ -31,6 +31,9 @@ struct filter {
 /* Appends a condition in parentheses. The subjects are copied as they are. */
 int filter_put(struct call *call, struct buf *sql, struct filter *f, struct slice test,
                struct err *e) MUST_CHECK;
+/* The kinds of comparison in a test that filter_put has accepted, as a set that is never empty. */
+enum { TEST_EXACT = 1, TEST_PARTIAL = 2, TEST_NUMERIC = 4 };
+unsigned filter_test_kinds(struct slice test);
 /* Unescapes a name from json_next_member. */
 int filter_read_name(struct call *call, struct slice *name, struct err *e) MUST_CHECK;
 /* Appends the value of `key` in the JSON column `json`, as text. */

@@ -5,7 +5,7 @@ import { SERIES_MAX, groupBy } from './chart.js';
 import { button, field, named, select } from './components.js';
 import { ask } from './dialog.js';
 import { div } from './dom.js';
-import { hasNumericFilter, profileLabel, profileNameField, valueLabel } from './filters.js';
+import { profileLabel, profileNameField, valueLabel } from './filters.js';
 import { capitalize, count } from './format.js';
 import { intervalOf } from './period.js';
 import { eventCatalog, report } from './reports.js';
@@ -239,12 +239,6 @@ const unknownEvents = ({ names }, params) =>
     .filter((name) => !names.includes(name))
     .map((name) => div('muted', `No recent event is named “${name}”. Check the spelling.`));
 
-/** @param {URLSearchParams} params */
-const numberAdvice = (params) =>
-  hasNumericFilter(params)
-    ? [div('muted', 'A numeric filter never matches a text such as 1,299.00 or $5.')]
-    : [];
-
 /**
  * @param {(catalog: Catalog) => Omit<Parameters<typeof analysis>[2], 'filters'> & { filterNote?: string }} page
  * @returns {import('./projects.js').Tab}
@@ -268,7 +262,7 @@ export const withCatalog =
       },
       render: (result, params, update, request) =>
         [
-          hintNote(result, [...unknownEvents(catalog, params), ...numberAdvice(params)]),
+          hintNote(result, unknownEvents(catalog, params)),
           view.render(result, params, update, request),
           omitted(result, request, update),
         ].flat(),

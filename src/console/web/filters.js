@@ -73,10 +73,6 @@ export const filtersIn = (params, ...scopes) =>
     return scopes.includes(scope) ? [{ scope, name, operator, values: params.getAll(key) }] : [];
   });
 
-/** @param {URLSearchParams} params */
-export const hasNumericFilter = (params) =>
-  [...params.keys()].some((key) => (PARAM.exec(key)?.[2] ?? '') in BOUNDS);
-
 /** @param {Filter} filter */
 const paramOf = ({ scope, operator, name }) =>
   `${scope}${operator === 'is' ? '' : `:${operator}`}.${name}`;

@@ -354,7 +354,14 @@ def test_a_command_says_when_nothing_matches(client):
     for words in (("trend", "--event", "Signup"), ("funnel", "--steps", "x,signup"), ("retention", "--event", "x")):
         assert "no matching events" in warning(*words)
     by_tier = warning("trend", "--event", "purchase", "--filters", '{"tier":"team"}')
-    assert "the event's tier (" in by_tier and "person_filters reads" in by_tier
+    assert "exactly the event's tier (" in by_tier and "person_filters reads" in by_tier and "numeric" not in by_tier
+    by_part = warning("trend", "--filters", '{"tier":{"contains":"gold"}}')
+    assert "must match the event's tier (" in by_part and "numeric" not in by_part
+    for kind, *words in (("trend", "--filters", '{"tier":{"gt":5}}'),
+                         ("trend", "--person-filters", '{"tier":{"lt":5}}'),
+                         ("funnel", "--steps", "signup,purchase", "--step-filters", '[{},{"tier":{"gte":5}}]')):
+        by_number = warning(kind, *words)
+        assert "never matches a text such as 1,299.00" in by_number and "match exactly" not in by_number
     assert "nothing matches the filters" in warning("traffic", "--filters", '{"page":"/Docs"}')
     assert "nobody reached step 2" in warning("funnel", "--steps", "signup,x")
 
