@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import http from 'node:http';
 import { test } from 'node:test';
 import { HANG_MS } from '../../tests/clients/server.mjs';
-import { follow, shows } from './analytics.mjs';
-import { audit, browser, open, page, see, server, until } from './fixture.mjs';
+import { choose, follow, shows } from './analytics.mjs';
+import { audit, browser, click, dialog, open, page, post, see, server, until } from './fixture.mjs';
 
 // posthog-js ignores automated browsers.
 const USER_AGENT = 'Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36';
@@ -46,6 +46,31 @@ async function visit(url, sent) {
 }
 
 export function exampleTests() {
+  test('time on page lists the most viewed page first, also once it is saved', async () => {
+    const left = (path, seconds) => ({
+      event: '$pageleave', distinct_id: 'ann', properties: { $prev_pageview_pathname: path, $prev_pageview_duration: seconds },
+    });
+    await post('/batch', { api_key: await server.project('blog'), batch: [left('/', 10), left('/', 20), left('/rare', 900)] });
+    await server.cli('wait');
+    const pages = page.locator('.totals td:first-child');
+    await open('projects/blog/trends');
+    await follow('Time on page');
+    await shows(pages, ['/', '/rare']);
+    await click('Save');
+    await dialog.getByLabel('Name', { exact: true }).fill('Reading time');
+    await click('Save report');
+    await see('Report saved');
+    await follow('Saved');
+    await page.locator('.made time').waitFor();
+    await shows(page.locator('.legend span'), ['/', '/rare']);
+    await follow('Reading time');
+    await page.waitForURL(/trends\?saved=/);
+    await page.getByRole('combobox', { name: 'Measure' }).waitFor();
+    await shows(pages, ['/', '/rare']);
+    await choose('Measure', 'Sum');
+    await shows(pages, ['/rare', '/']);
+  });
+
   test('the examples show time on page, scroll depth, outbound links and downloads', async (t) => {
     const token = await server.project('shop');
     await open('projects/shop/setup');

@@ -74,6 +74,7 @@ export function reopen({ name, kind, measure, request: stored }) {
       limit,
       profile: request.person_breakdown,
       of: request.sum,
+      rank: measure && measure !== request.rank_by ? request.rank_by : null,
       step: request.steps,
       window: request.window_seconds,
       return: request.return_event,

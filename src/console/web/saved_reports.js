@@ -14,7 +14,7 @@ import { report } from './reports.js';
 import { cohortCards } from './retention.js';
 import { reopen, reportsPath } from './saved.js';
 import { LABELS, overTime } from './traffic.js';
-import { loadTrend, measureOf, trendCards } from './trends.js';
+import { loadTrend, rankOf, trendCards } from './trends.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -38,7 +38,7 @@ function reportCard(signal, { id }, saved) {
   const catalog = emptyCatalog(signal, id);
   const request =
     kind === 'trend'
-      ? { ...stored, rank_by: measureOf(catalog, params).measure }
+      ? { ...stored, rank_by: rankOf(catalog, params) }
       : { limit: SERIES_MAX, ...stored };
   const output = div('stack result', lastResult(id, `saved/${name}`));
   /** @param {Json} result */

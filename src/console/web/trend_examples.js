@@ -18,6 +18,7 @@ const meanByPage = (label, property) => ({
   params: {
     count: 'mean',
     of: property,
+    rank: 'events', // the largest means are those of pages with a single view
     breakdown: '$prev_pageview_pathname',
     [`filter:gte.${property}`]: '0',
   },

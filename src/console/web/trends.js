@@ -45,6 +45,11 @@ export function measureOf({ numbers }, params) {
     : { measure: measure === 'persons' ? measure : 'events' };
 }
 
+/** Values rank by the measure, unless the link names a count. @param {Catalog} catalog @param {URLSearchParams} params */
+export const rankOf = (catalog, params) =>
+  ['events', 'persons'].find((name) => name === params.get('rank')) ??
+  measureOf(catalog, params).measure;
+
 /** @param {number | null} value */
 const amount = (value) =>
   value === null
@@ -183,7 +188,9 @@ export function trendCards(catalog, result, params, request) {
     values: points.map((point) => point[measure] ?? NaN),
     select: isShared ? undefined : (at) => open(points[at]),
   }));
-  const charted = result.totals.length > SERIES_MAX ? `, for the ${SERIES_MAX} largest values` : '';
+  const rank = rankOf(catalog, params);
+  const ranked = rank === measure ? 'largest values' : `values with the most ${rank}`;
+  const charted = result.totals.length > SERIES_MAX ? `, for the ${SERIES_MAX} ${ranked}` : '';
   return [
     card(
       {
@@ -264,7 +271,7 @@ export const trendsTab = withCatalog((catalog) => ({
       : { event: eventsOf(params)[0] }),
     event_breakdown: params.get('by') === 'event' || undefined,
     sum: measureOf(catalog, params).sum,
-    rank_by: measureOf(catalog, params).measure,
+    rank_by: rankOf(catalog, params),
   }),
   controls(params, update) {
     const { measure, sum } = measureOf(catalog, params);
@@ -277,7 +284,7 @@ export const trendsTab = withCatalog((catalog) => ({
         'Measure',
         measures.map((name) => [name, capitalize(name)]),
         measure,
-        (value) => update({ count: value }),
+        (value) => update({ count: value, rank: '' }),
       ),
       sum && nameChoice('Of property', numbers, sum, (of) => update({ of })),
       intervalChoice(params, update),
