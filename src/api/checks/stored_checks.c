@@ -190,9 +190,13 @@ _Static_assert(DELIVERY_HOLDS_MAX == 64, "the query of files_held has this limit
 static const struct {
     const char *code_prefix;
     unsigned scopes;
-} raised_elsewhere[] = {{"project_", SCOPES_ALL},           {"capture_refused", SCOPES_ALL},
-                        {"event_refused", SCOPES_ALL},      {"event_retention_held", SCOPES_ALL},
-                        {"rejected_list_full", SCOPES_ALL}, {"file_", SCOPES_FILE_STATUS}};
+} raised_elsewhere[] = {{"project_", SCOPES_ALL},
+                        {"capture_refused", SCOPES_ALL},
+                        {"event_refused", SCOPES_ALL},
+                        {"event_retention_held", SCOPES_ALL},
+                        {"rejected_list_full", SCOPES_ALL},
+                        {"file_", SCOPES_FILE_STATUS},
+                        {"uploads_no_space", SCOPES_FILE_STATUS}};
 
 struct visit {
     const struct problem_kind *kind;

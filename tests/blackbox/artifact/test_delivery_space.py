@@ -231,6 +231,9 @@ def test_the_status_names_a_remainder_that_blocks_uploads_and_its_remedy_works(s
     assert remainders_after_refusal(site, other, 4, {crew: 3}) == {crew: 3}
     problem, = listed()
     assert problem["subject"] == crew and f"package_target of {64 * MIB} bytes" in problem["detail"]
+    for project in crew, other:
+        own = site.server.get(f"/api/v1/projects/{project}/status", unix=True).json["problems"]
+        assert any(one["code"] == "uploads_no_space" for one in own) == (project == crew)
     refusal = site.server.request("POST", f"/files/?project={other}", b"", {**TUS, "Upload-Length": str(4 * MIB)})
     assert refusal.status == 429 and crew not in refusal.body.decode()
     command = re.search("`tallyman (.*?)`", problem["remedy"])[1]
