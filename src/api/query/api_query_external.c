@@ -78,6 +78,11 @@ static void blame_shard(struct manage_query *q)
         shards_error(&result, &e);
     } else if (ended_early && !q->text.failed && !strstr(q->text.ptr, "while receiving")) {
         return; /* a text in the query can end early too, as in toUInt8('') */
+    } else if (q->clickhouse == CODE_ALL_CONNECTIONS_FAILED && !q->text.failed &&
+               strstr(q->text.ptr, "There is no table")) {
+        q->clickhouse = CODE_UNKNOWN_TABLE;
+        manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "a shard lacks a view that the query reads");
+        return;
     }
     q->clickhouse = 0;
     manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, e.text);

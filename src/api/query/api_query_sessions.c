@@ -55,6 +55,8 @@ void query_report_put(struct buf *sql, const struct query_report *report,
                       const struct session_source *source)
 {
     bool sampled = report->share > 1;
+    /* Without a condition of their own, the shards would send all parts to the first one. */
+    bool source_samples = sampled && report->on_shards && source != NULL && source->reads_table;
     bool on_events = source == NULL && report->on_events.len != 0;
     struct slice kept =
         source != NULL && source->stored != 0 ? report->kept_parts : report->kept_events;
@@ -68,11 +70,10 @@ void query_report_put(struct buf *sql, const struct query_report *report,
     const struct sql_scope *of_source = report->uses_view ? &view : view.outer;
     const struct sql_scope scope = {
         NULL,
-        SQL_VALUES(
-            {"share", .sql = share}, {"part columns", .text = &columns},
-            {"near the period", .sql = period},
-            {"and is wanted", .sql = sampled && report->on_shards ? " AND " MAY_BE_SAMPLED : ""},
-            {"source", .sql = source != NULL ? source->sql.ptr : "{{event parts}}"}),
+        SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
+                   {"near the period", .sql = period},
+                   {"and is wanted", .sql = source_samples ? " AND " MAY_BE_SAMPLED : ""},
+                   {"source", .sql = source != NULL ? source->sql.ptr : "{{event parts}}"}),
         source != NULL ? of_source : &derived_from_one_parse};
 
     (void)snprintf(share, sizeof share, "%u", report->share);
@@ -88,9 +89,11 @@ void query_report_put(struct buf *sql, const struct query_report *report,
     if (!on_events || report->joins_parts) {
         derived_put_columns(&columns, report->columns, kept);
         buf_put_cstr(sql, kept.len != 0 ? "all_parts AS (" : "parts AS (");
-        sql_expand(sql,
-                   sampled ? "SELECT * FROM ({{source}})\nWHERE " MAY_BE_SAMPLED : "{{source}}",
-                   &scope);
+        if (sampled && !source_samples) {
+            sql_expand(sql, "SELECT * FROM ({{source}})\nWHERE " MAY_BE_SAMPLED, &scope);
+        } else {
+            sql_expand(sql, "{{source}}", &scope);
+        }
         buf_put_cstr(sql, "),\n");
         buf_put_slice(sql, kept);
     }
@@ -105,11 +108,14 @@ void query_report_put(struct buf *sql, const struct query_report *report,
     buf_free(&columns);
 }
 
-/* An external server's views, or its readers' rights, can be those of an earlier release. */
+/* An external server's views, or its readers' rights, can be those of an earlier release. Shards
+ * can also have the view from the time of one server, which lacks _shard_num. */
 static bool give_up_view(struct manage_query *q)
 {
-    if (!q->report->uses_view ||
-        (q->clickhouse != CODE_UNKNOWN_TABLE && q->clickhouse != CODE_ACCESS_DENIED)) {
+    bool unusable = q->clickhouse == CODE_UNKNOWN_TABLE || q->clickhouse == CODE_ACCESS_DENIED ||
+                    (q->clickhouse == CODE_UNKNOWN_IDENTIFIER && q->report->on_shards);
+
+    if (!q->report->uses_view || !unusable) {
         return false;
     }
     q->report->uses_view = false;
@@ -197,8 +203,7 @@ static void run_report(struct manage_query *q)
     report->is_small = source.stored < SAMPLE_EVENTS_MIN;
     report->parses_json = source.sql.len == 0;
     report->on_shards = spans_shards(q->m->clickhouse);
-    /* A view would hide _shard_num. */
-    report->uses_view = !report->on_shards && os_clock_mono_ns() >= view_retry_ns;
+    report->uses_view = os_clock_mono_ns() >= view_retry_ns;
     report->share = choose_share(&source, period.events_max * source.threads);
     run_report_once(q, &source);
     if (!report->exact && !report->is_small && was_too_large(q)) {

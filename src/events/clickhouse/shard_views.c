@@ -2,6 +2,7 @@
  * aggregate. Every shard has all persons, and reads its own copy. */
 #include "events/clickhouse/shard_views.h"
 
+#include "base/log.h"
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/clickhouse/database_name.h"
@@ -26,6 +27,7 @@ static const struct object {
     {PROPERTY_DATABASE, "events", DISTRIBUTED, "events"},
     {PROPERTY_DATABASE, "person_events", DISTRIBUTED, "person_events"},
     {PROPERTY_DATABASE, SESSION_PARTS_VIEW, DISTRIBUTED, SESSION_PARTS_VIEW},
+    {PROPERTY_DATABASE, EVENT_PARTS_VIEW, DISTRIBUTED, EVENT_PARTS_VIEW},
     /* The self-test of a reader needs these, so they come last. */
     {EVENTS_DATABASE, SHARD_DATABASES, DISTRIBUTED, "databases"},
     {EVENTS_DATABASE, SHARD_MARKERS, DISTRIBUTED, MARKER_VIEW},
@@ -140,6 +142,22 @@ static void update_object(struct script *s, const struct object *o, uint64_t sta
     }
 }
 
+/* Reports are only slower without the table of event parts, so a refusal stops nothing. */
+static void allow_refusal(struct script *s)
+{
+    static atomic_bool warned[SHARDS_MAX];
+
+    if (!s->failed || s->result.code <= 0) {
+        return;
+    }
+    if (!atomic_exchange(&warned[shard_index(s->target)], true)) {
+        log_line(LOG_WARN, "shards",
+                 "cannot create the table " EVENT_PARTS_VIEW ", so reports may be slower: %s",
+                 s->result.text);
+    }
+    script_recover(s);
+}
+
 void shard_views_update(struct script *s)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -154,6 +172,9 @@ void shard_views_update(struct script *s)
     mutex_lock(&lock);
     for (size_t i = 0; i < OBJECT_COUNT && !s->failed; i++) {
         update_object(s, &objects[i], states >> (i * STATE_BITS));
+        if (strcmp(objects[i].name, EVENT_PARTS_VIEW) == 0) {
+            allow_refusal(s);
+        }
     }
     mutex_unlock(&lock);
     s->outer = false;

@@ -21,7 +21,8 @@ REPORTS = [("traffic", {}), ("traffic", {"filters": {"referrer": "news.example"}
 QUERIES = ["SELECT uniqExact(distinct_id) FROM events WHERE toDate(timestamp) = '{day}'",
            "SELECT uniqExact(JSONExtractString(properties, '$browser')) FROM events WHERE timestamp >= '{day}'",
            "SELECT uniqExact(raw) FROM raw_events WHERE received_at >= '{day}'",
-           "SELECT uniqExact(person_id) FROM person_events WHERE timestamp >= '{day}'"]
+           "SELECT uniqExact(person_id) FROM person_events WHERE timestamp >= '{day}'",
+           "SELECT uniqExact(sender) FROM q_columns.event_parts_v4 WHERE began >= '{day}'"]
 REPLACED = "SELECT count() FROM system.tables WHERE position(as_select, 'assumeNotNull(strict)') > 0"
 
 
@@ -88,6 +89,24 @@ def test_older_months_add_no_rows_to_a_day(engine):
 
 @pytest.mark.integration
 @pytest.mark.costly
+def test_shards_skip_older_months_of_a_project_without_stored_sessions():
+    with serving("shards", "--query-table", "on") as server:
+        client, day = Client(server), dt.date(2025, 6, 10)
+        server.allow_queries()
+        server.settle()
+        for shard in server.clickhouse:
+            insert(shard, client, day - dt.timedelta(AGES[0]), OLD_EVENTS)
+            insert(shard, client, day, DAY_EVENTS)
+        for question in questions(client, day):
+            question()  # the first self-test also reads system.settings
+            counts = list(map(min, rows_read(client, question), rows_read(client, question)))
+            assert all(DAY_EVENTS <= rows < OLD_EVENTS for rows in counts), (question.args[1:], counts)
+        assert server.clickhouse.each(f"SELECT sum(part_size) FROM {STORED}") == ["0", "0"]
+        assert "a report failed" not in server.log
+
+
+@pytest.mark.integration
+@pytest.mark.costly
 def test_a_shard_keeps_its_earlier_views_until_they_can_be_replaced():
     def reject(parameters, body):
         return body.replace(b"tupleElement(tuple(", b"no_such_function(tuple(")
@@ -131,6 +150,8 @@ def test_a_shard_keeps_its_earlier_views_until_they_can_be_replaced():
 
 def test_the_statements_for_replicas_end_by_replacing_the_views_of_a_shard():
     lines = tallyman("clickhouse", "ddl", "--cluster", "c", "--shard", "2", "--clickhouse-cluster", "all").stdout
+    assert ("CREATE OR REPLACE TABLE q_columns.event_parts_v4 ON CLUSTER 'c' "
+            "ENGINE = Distributed('all', 'q_local_columns', 'event_parts_v4');") in lines.splitlines()
     probe, *replacements = [line for line in lines.splitlines() if "assumeNotNull(strict)" in line]
     assert [probe, *replacements] == lines.splitlines()[-7:]
     assert all(re.match(r"CREATE OR REPLACE VIEW `q_local\w*`\.\w+ ON CLUSTER 'c' AS ", line) for line in replacements)

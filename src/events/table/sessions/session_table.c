@@ -251,16 +251,24 @@ static unsigned count_deletions(struct query_table *t, const char *project)
     return count;
 }
 
+/* Asks the shard whose plan was just read. A usable plan covers all its events, so the result also
+ * holds if the report reads those instead. A failure means false, and the script continues. */
 static bool views_have_ids(struct reading *r, const struct session_period *period)
 {
     bool stored = r->usable && r->stored;
 
+    if (r->s.failed || table_of(&r->s)->replicated) {
+        return false;
+    }
     buf_clear(&r->plan.project); /* without a session table, there is no plan */
     statement_put_string(&r->plan.project, slice_cstr(period->project));
-    return send_for_period(
-               &r->s, &r->plan, stored ? "{{timed part or event}}" : "{{timed event}}", period,
-               (struct sql_value){"and is unstored", .sql = stored ? " AND {{stale}}" : ""}) &&
-           r->s.output.len == 0;
+    if (!send_for_period(
+            &r->s, &r->plan, stored ? "{{timed part or event}}" : "{{timed event}}", period,
+            (struct sql_value){"and is unstored", .sql = stored ? " AND {{stale}}" : ""})) {
+        script_recover(&r->s);
+        return false;
+    }
+    return r->s.output.len == 0;
 }
 
 void session_table_read(struct query_table *t, const struct session_period *period,
@@ -277,8 +285,10 @@ void session_table_read(struct query_table *t, const struct session_period *peri
                               .skip_table_check = true},
                         .usable = true};
     out->deletions = count_deletions(t, period->project);
+    out->views_have_ids = period->checks_views;
     FOR_EACH_SHARD (&r.s, !r.s.failed) {
         read_shard(&r, period, out);
+        out->views_have_ids = out->views_have_ids && views_have_ids(&r, period);
     }
     bool large = period->matches != NULL && out->stored > period->events_max * out->threads;
     FOR_EACH_SHARD (&r.s, large && !r.s.failed) {
@@ -293,11 +303,10 @@ void session_table_read(struct query_table *t, const struct session_period *peri
     if (r.usable && r.stored && !r.s.failed) {
         put_source(&out->sql, &r, true);
     }
-    if (out->sql.len == 0) {
+    out->reads_table = out->sql.len != 0;
+    if (!out->reads_table) {
         put_source(&out->sql, &r, false);
     }
-    out->views_have_ids =
-        period->checks_views && t->next == NULL && !t->replicated && views_have_ids(&r, period);
     script_end(&r.s);
     buf_free(&r.plan.project);
     buf_free(&r.stale);

@@ -22,6 +22,7 @@ struct session_source {
     /* A SELECT that a project may run, with {{part columns}}, {{event parts}} and {{and is wanted}}
      * still to expand. It ends in a NUL, and the caller frees it. */
     struct buf sql;
+    bool reads_table; /* only then does it have {{and is wanted}}, and in every branch */
     uint64_t events, matching, threads; /* the first two are estimates, or 0 */
     uint64_t stored;                    /* events of the whole project in the table */
     bool views_have_ids;                /* of their sessions, so that no pause ends a visit */
