@@ -24,6 +24,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/param.h>
 #include <time.h>
 
 #include "base/backoff.h"
@@ -258,7 +259,8 @@ static uint64_t paced_until_ns(struct sink *k)
 /* After a batch that was not full. */
 static void pace_next_batch(struct sink *k)
 {
-    uint64_t until_ns = 0;
+    /* Without a new hold, the end of the last one tells sink_hurry that this batch was held. */
+    uint64_t until_ns = MIN(paced_until_ns(k), k->selected_ns);
 
     if (k->options.embedded) {
         pace_count(&k->pace, PACE_EVENTS, k->batch.rows.count, k->selected_ns);
@@ -471,10 +473,10 @@ bool sink_hurry(struct sink *k)
     bool held = false;
 
     for (; k != NULL; k = k->next) {
+        held |= paced_until_ns(k) + NS_PER_S > now_ns; /* the insert may be under way */
         if (atomic_load(&k->woken) && !atomic_exchange(&k->hurried, true)) {
             signal_thread(k);
         }
-        held |= paced_until_ns(k) + NS_PER_S > now_ns; /* the insert may be under way */
     }
     return held;
 }
