@@ -33,20 +33,24 @@ class Load(NamedTuple):
     share: float = 1  # of EVENTS
     idle: int = 0  # further connections, which send nothing
     appends: int = 0  # further connections, which append single events to the history
+    random_arrivals: bool = False
 
     def label(self) -> str:
-        return " ".join(f"{name}={value}" for name, value in self._asdict().items() if value and name != "share")
+        names = "batch", "conns", "rate", "idle", "appends"
+        return " ".join(f"{name}={getattr(self, name)}" for name in names if getattr(self, name))
 
 
 SINGLES = [Load("1", 256), Load("1", 16)]
 BROWSERS = [*SINGLES, Load("5", 256), Load("5", 16)]
-STEADY = Load("1-5", 256, RATE)
+STEADY = Load("1-5", 256, RATE, random_arrivals=True)
 ALL_STEPS = {"plain": (Plan(), BROWSERS), "enriched": (Plan(enrich=True), BROWSERS),
              "batches": (Plan(), [Load("50", 64)]), "lone": (Plan(), [Load("1", 1, rate=200, share=0.01)]),
              "senders": (Plan(), [Load("1", conns, share=0.25, idle=256) for conns in (1, 4, 16)]),
              "appends": (Plan(), [Load("1", conns, share=0.5, appends=16) for conns in (256, 16)]),
              **{kind: (Plan(kind), SINGLES) for kind in ("one_core", "volume", "external", "cluster")},
              **{name: (plan, [STEADY]) for name, plan in REAL_SITES.items()},
+             # All its servers share the cores, so it sustains about half the rate.
+             "site_cluster": (REAL_SITES["site_cluster"], [STEADY._replace(rate=RATE // 2, share=0.5)]),
              "site_burst": (REAL_SITES["site"], [Load("1-5", 256)])}
 STEPS = os.environ.get("STEPS", " ".join(ALL_STEPS)).replace(",", " ").split()
 CONNS = [int(number) for number in os.environ.get("CONNS", "1 4 16 64 256").replace(",", " ").split()]
@@ -69,7 +73,7 @@ class Site:
             output = run(site.build / "bench/capture_load", "--port", site.port, "--token", site.token, "--uuid", "v7",
                          "--browser", "--batch", load.batch, "--conns", load.conns, "--prepared", requests,
                          "--first", self.sent, "--identify", site.plan.identify, "--rate", load.rate,
-                         *(["--random-arrivals"] if load is STEADY else []), "--seconds", 3600, "--warmup", 0)
+                         *(["--random-arrivals"] if load.random_arrivals else []), "--seconds", 3600, "--warmup", 0)
         result = {key: float(value) for key, value in re.findall(r"(\w+)=([0-9.]+)", output)}
         if result["errors"]:
             raise RuntimeError(f"requests failed: {output}")

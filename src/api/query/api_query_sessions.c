@@ -118,6 +118,9 @@ static bool give_up_view(struct manage_query *q)
     if (!q->report->uses_view || !unusable) {
         return false;
     }
+    log_line(LOG_WARN, "query",
+             "reports are slower, because they cannot read " EVENT_PARTS_VIEW " (code %d)",
+             q->clickhouse);
     q->report->uses_view = false;
     view_retry_ns = os_clock_mono_ns() + VIEW_RETRY_NS;
     return true;
