@@ -96,10 +96,10 @@ static void commit_queue(struct serve *sv)
         return;
     }
     bool again = store_turn(sv->store);
-    if (sharing_needs_count(sv->store)) {
+    if (sharing_needs_arrivals(sv->store)) {
         again |= http_read_arrivals(sv->server);
-        sharing_count(sv->store);
     }
+    sharing_count(sv->store);
     if (again) {
         http_again(sv->server);
     }

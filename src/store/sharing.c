@@ -39,9 +39,10 @@ unsigned sharing_expected(const struct store *s)
     return s->sharing.expected;
 }
 
-bool sharing_needs_count(const struct store *s)
+/* After a large group they would change nothing, and reading them would delay its responses. */
+bool sharing_needs_arrivals(const struct store *s)
 {
-    return s->sharing.ended != 0;
+    return s->sharing.ended != 0 && s->sharing.ended < SHARING_JOBS_MAX;
 }
 
 /* The expected number falls by one with each commit, and with each period in which none came. So a
@@ -50,6 +51,10 @@ void sharing_count(struct store *s)
 {
     struct sharing *sharing = &s->sharing;
     bool others;
+
+    if (sharing->ended == 0) {
+        return;
+    }
     uint64_t now_ns = os_clock_mono_ns();
     uint64_t periods = (now_ns - sharing->counted_ns) / (SHARING_WAIT_MS * NS_PER_MS);
     uint64_t fall = MAX(periods, 1);

@@ -29,9 +29,9 @@ struct store;
 unsigned sharing_wait_ms(const struct store *s);
 /* The number of patient jobs that ends a wait. */
 unsigned sharing_expected(const struct store *s);
-/* After store_turn: true if it has ended patient jobs. The caller then submits the requests that
- * have arrived meanwhile, and calls sharing_count before it sends any response. */
-bool sharing_needs_count(const struct store *s);
+/* After store_turn: true if the caller should submit the requests that have arrived meanwhile. In
+ * any case it then calls sharing_count, before it sends a response. */
+bool sharing_needs_arrivals(const struct store *s);
 void sharing_count(struct store *s);
 
 #endif

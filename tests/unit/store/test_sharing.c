@@ -68,10 +68,11 @@ static void commit(void)
 {
     assert_false(store_turn(world.kit.s));
     world.now_ns += COMMIT_NS;
-    assert_true(sharing_needs_count(world.kit.s));
-    submit_arrivals();
+    if (sharing_needs_arrivals(world.kit.s)) {
+        submit_arrivals();
+    }
     sharing_count(world.kit.s);
-    assert_false(sharing_needs_count(world.kit.s));
+    assert_false(sharing_needs_arrivals(world.kit.s));
     world.committed_ns = world.now_ns;
     world.commits++;
 }
