@@ -78,7 +78,7 @@ class Installation:
 
     def start_on_shards(self, *flags: str) -> Server:
         shards = self.stack.enter_context(Shards(self.data.parent, 2))
-        flags = *flags, *shards.serve_flags
+        flags = *flags, "--query-table", "on", *shards.serve_flags
         with launch(self.program, self.data, *flags):
             wait_for((self.data / "tallyman.sock").exists, "the server")
             shards.install(run(self.program, "clickhouse", "readers", "--data", self.data))
