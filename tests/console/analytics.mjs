@@ -82,14 +82,16 @@ export function analyticsTests() {
     const day = (offset) => new Date(Date.now() + offset * 864e5).toISOString().slice(0, 10);
     await post('/batch', { api_key: backend, batch: [{ event: 'invoice', distinct_id: 'a' }] });
     await server.drained();
-    await open(`projects/backend?from=${day(-3)}&to=${day(4)}`);
+    // A period that begins with a month is compared with the month before, not with the eight days before.
+    const first = day(-3).endsWith('-01') ? -4 : -3;
+    await open(`projects/backend?from=${day(first)}&to=${day(first + 7)}`);
     await metrics('1', '1');
     assert.equal(await page.locator('.chart .unfinished').count(), 1);
     const tips = await page.locator('.chart rect').evaluateAll((all) => all.map(({ dataset }) => JSON.parse(dataset.tip)));
     const today = tips.findIndex(([title]) => title.endsWith('(so far)'));
     assert.deepEqual(tips.map(([, values]) => values.length), tips.map((_, at) => Number(at <= today)), 'the future is blank');
 
-    await post('/batch', { api_key: backend, batch: [{ event: 'invoice', distinct_id: 'a', timestamp: `${day(-11)}T12:00:00Z` }] });
+    await post('/batch', { api_key: backend, batch: [{ event: 'invoice', distinct_id: 'a', timestamp: `${day(first - 8)}T12:00:00Z` }] });
     await server.drained();
     await click('Refresh');
     await see(/, until \w+ \d+ \d\d:(00|15|30|45)$/, page.locator('.legend'));
