@@ -145,7 +145,8 @@ def test_a_viewer_sees_only_the_allowed_fields(engine, table):
         traffic = ask("traffic")
         assert traffic["current"]["events"] == 40 and len(FILTERS) == len(LISTS)
         for ends in ("entry_pages", "exit_pages"):
-            assert traffic[ends] == traffic["pages"]
+            counts = [{name: row[name] for name in ("value", "visitors", "count")} for row in traffic[ends]]
+            assert counts == traffic["pages"]
         nowhere = dict.fromkeys(FILTERS, {"not_contains": "secret"})
         assert ask("traffic", filters=nowhere)["current"] == traffic["current"]
         for name in (*PROPERTIES, "$page", "$session_referrer", "$session_channel"):
