@@ -4,12 +4,15 @@ from collections.abc import Callable
 
 PARTS, LINKS = "tallyman.sessions_v1", "tallyman.person_ids_v1"
 ROWS_PER_INSERT = 1_000_000
+# One thread needs more than the default time limit, but a longer limit also enlarges the sample. So the limit and
+# each copy's count of events, from which a report chooses its sample, are both multiplied by this.
+WEIGHT = 6
 COPY_OF_ID = "concat(distinct_id, '-', toString(copy))"
 # Each copy has visitors and sessions of its own, up to a day earlier. No report reads the texts that are left empty.
 NEW_PARTS = f"""INSERT INTO {PARTS}
     SELECT * EXCEPT (copy, id, shift) REPLACE (id AS distinct_id, cityHash64(id) AS sender,
         cityHash64(session_key, copy) AS session_key, subtractSeconds(began, shift) AS began,
-        subtractSeconds(ended, shift) AS ended,
+        subtractSeconds(ended, shift) AS ended, part_size * {WEIGHT} AS part_size,
         '' AS anonymous_id, '' AS session_id, '' AS referrer, '' AS first_url, '' AS last_url)
     FROM (SELECT *, copy, {COPY_OF_ID} AS id, copy % 96 * 900 AS shift
         FROM default.original_parts ARRAY JOIN range({{first}}, {{end}}) AS copy)

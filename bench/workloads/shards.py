@@ -28,6 +28,7 @@ EVENTS = int(os.environ.get("EVENTS", 20_000 if queries.SMOKE else 500_000))
 STEPS = os.environ.get("STEPS", "measure sample").split()
 ORIGINAL_EVENTS = 20_000 if queries.SMOKE else 100_000  # of the step `sample`, which multiplies them
 COPIES = int(os.environ.get("COPIES", 2 if queries.SMOKE else 1000))
+SAMPLED_COPIES_MIN = 300  # with fewer, some reports count everyone
 THREADS = int(os.environ.get("THREADS", 1))
 SLOW_S = 1
 SESSION_ROWS_MIN = 10_000  # fewer new events are not added to the session table
@@ -298,26 +299,26 @@ def measure_shards(build: pathlib.Path, cpus: list[int]) -> None:
 
 
 def measure_samples(build: pathlib.Path, cpus: list[int]) -> None:
-    """With the default time limit, which also decides from what size a report is sampled."""
     print(f"\nsampled reports: the session parts and person links of {ORIGINAL_EVENTS} events, {COPIES} times")
     with contextlib.ExitStack() as stack:
         sites = []
         for count in 1, 2:
-            site = Site(stack, build, cpus[:count], kept_as=f"shards-{COPIES}-copies-on-{count}", flags=())
+            site = Site(stack, build, cpus[:count], kept_as=f"shards-{COPIES}-copies-on-{count}",
+                        flags=("--query-time-ms", f"{10 * multiplied.WEIGHT}s"))
             sites.append(site)
             if not site.marker.exists():
                 site.load_multiplied()
             site.wait_until_idle()
         print_control(sites[1].shards)
+        sampled = reports.reports(reports.LAST_DAY)
+        del sampled["bounce rate of a day"]  # SQL is never sampled
+        for site in sites:  # a paused server's first report does without the session table, and the next warms it
+            for _ in range(2):
+                sampled["weekly retention"](site.server)
         print_heading()
-        measured = []
-        for name, report in reports.reports(reports.LAST_DAY).items():
-            if name != "bounce rate of a day":  # SQL is never sampled
-                for site in sites:
-                    report(site.server)
-                measured.append(compare(name, report, sites))
+        measured = [compare(name, report, sites) for name, report in sampled.items()]
     shares = [row.result["sample_share"] for row in measured]
-    if max(shares) == 1 and not queries.SMOKE:
+    if max(shares) == 1 and COPIES >= SAMPLED_COPIES_MIN:
         sys.exit("a report was not sampled; raise COPIES")
     print(f"all results are equal, and count one person in {', '.join(f'{1 / share:.0f}' for share in shares)}")
     print(f"geometric means: speed-up {statistics.geometric_mean(row.speed_up for row in measured):.2f}, "
