@@ -126,6 +126,10 @@ class Server:
                     seconds += thread_seconds(thread)
         return seconds
 
+    def count_commits(self) -> int:
+        lines = request(self.data / "tallyman.sock", "GET", "/metrics", None).splitlines()
+        return next(int(line.split()[1]) for line in lines if line.startswith("tallyman_store_commits_total "))
+
     def written_bytes(self) -> int:
         """What the server's processes have caused to be written to storage, in whole pages."""
         texts = (pathlib.Path(f"/proc/{pid}/io").read_text() for pid in self.pids())

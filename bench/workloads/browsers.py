@@ -43,15 +43,17 @@ class Load(NamedTuple):
 SINGLES = [Load("1", 256), Load("1", 16)]
 BROWSERS = [*SINGLES, Load("5", 256), Load("5", 16)]
 STEADY = Load("1-5", 256, RATE, random_arrivals=True)
+BURST = Load("1-5", 256)
 ALL_STEPS = {"plain": (Plan(), BROWSERS), "enriched": (Plan(enrich=True), BROWSERS),
              "batches": (Plan(), [Load("50", 64)]), "lone": (Plan(), [Load("1", 1, rate=200, share=0.01)]),
+             **{f"lone_{kind}": (Plan(kind), [Load("1", 1, rate=50, share=0.01)]) for kind in ("volume", "cluster")},
              "senders": (Plan(), [Load("1", conns, share=0.25, idle=256) for conns in (1, 4, 16)]),
              "appends": (Plan(), [Load("1", conns, share=0.5, appends=16) for conns in (256, 16)]),
              **{kind: (Plan(kind), SINGLES) for kind in ("one_core", "volume", "external", "cluster")},
              **{name: (plan, [STEADY]) for name, plan in REAL_SITES.items()},
              # All its servers share the cores, so it sustains about half the rate.
              "site_cluster": (REAL_SITES["site_cluster"], [STEADY._replace(rate=RATE // 2, share=0.5)]),
-             "site_burst": (REAL_SITES["site"], [Load("1-5", 256)])}
+             "site_burst": (REAL_SITES["site"], [BURST]), "site_cluster_burst": (REAL_SITES["site_cluster"], [BURST])}
 STEPS = os.environ.get("STEPS", " ".join(ALL_STEPS)).replace(",", " ").split()
 CONNS = [int(number) for number in os.environ.get("CONNS", "1 4 16 64 256").replace(",", " ").split()]
 
@@ -86,14 +88,15 @@ class Site:
         site = self.installation
         batch = statistics.fmean(map(int, load.batch.split("-")))
         wait_for_idle_machine()
-        before = site.cpu_seconds()
+        commits, before = site.server.count_commits(), site.cpu_seconds()
         result = self.send(load, max(load.conns, int(events * load.share / batch)))
+        commits_per_s = (site.server.count_commits() - commits) * result["events_per_s"] / result["accepted"]
         site.server.wait_until_delivered(pause=0.1)
         site.server.wait_until("the installation is idle", self.is_idle, pause=0)
         costs = {f"{name}_us": (seconds - before[name]) * 1e6 / result["sent"]
                  for name, seconds in site.cpu_seconds().items()}
         return {"accepted_per_s": result["events_per_s"], "wait_us": result["p50_us"], "p99_us": result["p99_us"],
-                **costs, "total_us": sum(costs.values())}
+                "commits_per_s": commits_per_s, **costs, "total_us": sum(costs.values())}
 
     def is_idle(self) -> bool:
         site = self.installation
