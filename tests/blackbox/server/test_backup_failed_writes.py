@@ -53,9 +53,14 @@ def large(make_server, workdir):
 
 
 def run_traced(workdir, words, *injects):
-    tracer = wrapper(workdir / "trace", *injects, calls="pwrite64" if injects else CALLS, text=300)
+    tracer = wrapper(workdir / "trace", *injects, calls="openat,pwrite64" if injects else CALLS, text=300)
     command = [*tracer, BINARY, *map(str, words)]
     return subprocess.run(command, capture_output=True, text=True, timeout=HANG_SECONDS, env={**os.environ, **traced()})
+
+
+def first_failed_write(workdir):
+    """The file that met the last run's first fault, or "". A copy's number of writes depends on the disk's speed."""
+    return next((path for path, call in opened(parse(workdir / "trace")) if call.injected), "")
 
 
 def faults_for(workdir, words):
@@ -70,21 +75,25 @@ def faults_for(workdir, words):
             by_file.setdefault(path, []).append(numbers[id(call)])
     assert any(path.endswith("tallyman.sqlite") for path in by_file)
     chance, errors = random.Random(1), list(FAULTS)
-    for path, found in by_file.items():
+    for found in by_file.values():
         steps = 1 if QUICK else 8
         for number in sorted({found[(len(found) - 1) * step // steps] for step in range(steps + 1)}):
             for lasting in [chance.choice(["+", ""])] if QUICK else ["+", ""]:
                 error = chance.choice(errors)
-                yield path, f"pwrite64:error={error}:when={number}{lasting}", FAULTS[error]
+                yield f"pwrite64:error={error}:when={number}{lasting}", FAULTS[error]
 
 
 def test_every_failed_write_fails_the_backup_and_keeps_the_last(large, workdir):
     place = workdir / "backup"
     words = ["backup", place, "--data", large.server.data]
     backup(large.server, place)
-    for path, fault, message in faults_for(workdir, words):
+    for fault, message in faults_for(workdir, words):
         before = (place / "backup.json").read_bytes()
         done = run_traced(workdir, words, fault)
+        path = first_failed_write(workdir)
+        if not path:
+            assert done.returncode == 0, (fault, done)
+            continue
         if path.startswith(str(large.server.data)):  # only the record of the finished backup
             assert done.returncode == 0 and "the status will not show this backup" in done.stderr, (path, fault, done)
             continue
@@ -114,9 +123,10 @@ def test_every_failed_write_fails_the_restore_which_can_be_repeated(large, make_
     words = ["restore", place, "--number", 1, "--data", data]
     faults = list(faults_for(workdir, words))
     complete, _ = contents(data)
-    for path, fault, message in faults:
+    for fault, message in faults:
         shutil.rmtree(data)
         done = run_traced(workdir, words, fault)
+        path = first_failed_write(workdir)
         if done.returncode != 0:
             assert done.returncode == 1 and (data / "restoring").exists(), (path, fault, done)
             assert message in done.stderr or "disk" in done.stderr, (path, fault, done)
