@@ -67,11 +67,11 @@ class Run(Mistakes):
         return wait_for(attempt)[0]
 
     def alter_events_table(self, change):
-        """ClickHouse refuses a change that has waited for the migration's exchange of tables."""
+        """ClickHouse refuses a change that meets the migration's exchange of tables, with one of two codes."""
         try:
             self.sql(f"ALTER TABLE {TABLE} {change}")
         except AssertionError as error:
-            if "because it was renamed" not in str(error):
+            if not any(code in str(error) for code in ("(CANNOT_ASSIGN_ALTER)", "(UNKNOWN_TABLE)")):
                 raise
             self.sql(f"ALTER TABLE {TABLE} {change}")
 
