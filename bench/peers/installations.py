@@ -124,6 +124,13 @@ class Installation:
             seconds[name] = seconds.get(name, 0) + Server(process, self.data).cpu_seconds()
         return seconds
 
+    def has_event(self, uuid: str, since: str) -> bool:
+        """An external ClickHouse has no reader for the project, so it is asked directly."""
+        sql = f"SELECT 1 FROM {{}} WHERE received_at >= '{since}' AND uuid = '{uuid}'"
+        if isinstance(self.tables[0], ExternalServer):
+            return any(table.sql(sql.format("q.events")) for table in self.tables)
+        return bool(self.server.query(sql.format("events")))
+
     def check_stored(self, acknowledged: int) -> None:
         stored = sum(int(table.sql("SELECT count() FROM tallyman.events_v2 FINAL WHERE project = 'bench'"))
                      for table in self.tables)

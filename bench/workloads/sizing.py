@@ -17,7 +17,6 @@ import sys
 import time
 from typing import NamedTuple
 
-from bench.peers.engine_server import Server
 from bench.peers.idle_machine import wait_for_idle_machine
 from bench.peers.installations import REAL_SITES, Installation, Plan
 
@@ -35,14 +34,14 @@ class Trial(NamedTuple):
     text: str
 
 
-def probe_delays(server: Server, load: subprocess.Popen[str]) -> list[float]:
+def probe_delays(site: Installation, load: subprocess.Popen[str]) -> list[float]:
     """Seconds from the acknowledgement of an event until a query returns it."""
     delays: list[float] = []
     while load.poll() is None:
         since = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d %H:%M:%S")
-        event = server.api("projects/bench/events", {"source": "probe", "events": [{"event": "probe"}]})["events"][0]
+        response = site.server.api("projects/bench/events", {"source": "probe", "events": [{"event": "probe"}]})
         start = time.monotonic()
-        while not server.query(f"SELECT 1 FROM events WHERE received_at >= '{since}' AND uuid = '{event['uuid']}'"):
+        while not site.has_event(response["events"][0]["uuid"], since):
             if time.monotonic() - start > 600:
                 raise RuntimeError("an acknowledged event did not become queryable")
             time.sleep(max(0.1, (time.monotonic() - start) / 5))
@@ -58,7 +57,7 @@ def observe(site: Installation, command: list[str], rate: int) -> Trial:
           subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as load):
         server.wait_until("the load has prepared its requests",
                           lambda: load.poll() is not None or server.api("status")["queue"]["pending"], pause=0.05)
-        probes = pool.submit(probe_delays, server, load)
+        probes = pool.submit(probe_delays, site, load)
         while load.poll() is None:
             depths.append(server.api("status")["queue"]["pending"])
             memory = max(memory, server.resident_bytes())
