@@ -3,10 +3,8 @@
  * An insert is one POST: the statement with an explicit list of columns and all settings in the
  * URL, the rows in the body, credentials in headers.
  *
- * There is no insert_deduplication_token. A batch is one block with the same bytes at every try, so
- * where a table deduplicates (Replicated ones do), its own hash of the block already tells a
- * repeat; a token would only add the danger that two batches share one, and the second is dropped
- * as a success. What correctness rests on is the key of the ReplacingMergeTree.
+ * A repeated insert stores its rows again, and the key of the ReplacingMergeTree collapses the
+ * copies. Nothing relies on ClickHouse's deduplication of inserts (see clickhouse_replicas.c).
  *
  * Power failure: nothing is kept here. Every failure is a verdict; nothing aborts but bugs. */
 #include "events/clickhouse/clickhouse.h"
@@ -117,8 +115,8 @@ static void execute_once(struct clickhouse *c, const char *query, struct slice b
     struct err e = {.text = "out of memory"};
     uint64_t written;
     buf_put_cstr(&full, query);
-    if (c->needs_quorum && count != 0) { /* the timeout is below SEND_MS */
-        buf_put_cstr(&full, "&insert_quorum=auto&insert_quorum_timeout=60000");
+    if (c->replicated && (count != 0 || clickhouse_is_insert(body))) {
+        clickhouse_put_replicated_insert(c, &full);
     }
     if (c->session[0] != '\0') {
         net_put_query(&full, "session_id", slice_cstr(c->session));

@@ -10,6 +10,7 @@
 #define NO_SUMMARY \
     "the response has no valid X-ClickHouse-Summary header, so it may come from a proxy"
 
+#define UNIQUE_NAME_BYTES   48
 #define IDENTITY_MAX        128
 #define IDENTITY_REPLICATED "replicated"
 
@@ -19,15 +20,16 @@ struct clickhouse {
     char *user;
     struct buf password;
     bool view_warned;
-    bool adopted;                /* at the last check */
-    unsigned changes;            /* of struct adoption, before that check */
-    bool replicated;             /* reads must wait for the replica */
-    bool needs_quorum;           /* replicated, and the user's profile sets no insert_quorum */
-    unsigned timeout_ms;         /* 0: the default */
-    uint64_t response_bytes_max; /* 0: the default */
-    bool saw_summary;            /* the last response had ClickHouse's summary header */
-    bool wrote_nothing;          /* an insert succeeded but reported no rows */
-    char session[48];            /* of the server that was checked; "" if any server will do */
+    bool adopted;                    /* at the last check */
+    unsigned changes;                /* of struct adoption, before that check */
+    bool replicated;                 /* reads must wait for the replica */
+    bool has_own_quorum;             /* the user's profile sets insert_quorum */
+    bool has_deduplicate_insert;     /* the setting; known only for replicated tables */
+    unsigned timeout_ms;             /* 0: the default */
+    uint64_t response_bytes_max;     /* 0: the default */
+    bool saw_summary;                /* the last response had ClickHouse's summary header */
+    bool wrote_nothing;              /* an insert succeeded but reported no rows */
+    char session[UNIQUE_NAME_BYTES]; /* of the server that was checked; "" if any server will do */
 };
 
 static inline bool clickhouse_check_is_outdated(const struct clickhouse *c)
@@ -62,10 +64,14 @@ void clickhouse_execute(struct clickhouse *c, const char *query, struct slice bo
 void clickhouse_insert_events(struct clickhouse *c, const char *query, struct slice rows,
                               size_t count, bool changes, const atomic_bool *cancel,
                               struct sink_result *r);
+void clickhouse_unique_name(char out[UNIQUE_NAME_BYTES]);
 /* Picks a name that no server has seen, so only the one that receives it next has the session. */
 void clickhouse_new_session(struct clickhouse *c);
 
 /* ---- clickhouse_replicas.c ---- */
+bool clickhouse_is_insert(struct slice sql);
+/* Appends the URL parameters of every insert into a replicated table. */
+void clickhouse_put_replicated_insert(const struct clickhouse *c, struct buf *query);
 /* clickhouse_post, repeated until a load balancer picks the server that has the request's session.
  * The others refuse it without running it. */
 int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct slice body,

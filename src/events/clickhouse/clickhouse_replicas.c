@@ -1,5 +1,6 @@
-/* Reads from replicated tables. A quorum insert reaches a majority, so the replica that serves a
- * read may lack confirmed rows. It first catches up, in a session that the read requires. */
+/* Inserts into replicated tables, and reads from them. A quorum insert reaches a majority, so the
+ * replica that serves a read may lack confirmed rows. It first catches up, in a session that the
+ * read requires. */
 #include <stdio.h>
 
 #include "events/clickhouse/clickhouse_internal.h"
@@ -8,6 +9,32 @@
 
 #define SESSION_TRIES   32
 #define SESSION_WAIT_MS 20
+
+bool clickhouse_is_insert(struct slice sql)
+{
+    struct sql_reader reader = {sql};
+    struct sql_token first = sql_next(&reader);
+
+    return sql_is_word(&first, "INSERT");
+}
+
+/* A replica that takes a retry for a duplicate stores nothing, and reports success even if the only
+ * copy is on a replica that has died. So deduplication is off. Since 26.2, deduplicate_insert
+ * overrides insert_deduplicate. The token matches no earlier insert, which covers a replica that is
+ * newer than the one that was checked, as during an upgrade of ClickHouse. */
+void clickhouse_put_replicated_insert(const struct clickhouse *c, struct buf *query)
+{
+    char token[UNIQUE_NAME_BYTES];
+
+    clickhouse_unique_name(token);
+    buf_printf(query, "&insert_deduplicate=0&insert_deduplication_token=%s", token);
+    if (c->has_deduplicate_insert) {
+        buf_put_cstr(query, "&deduplicate_insert=disable");
+    }
+    if (!c->has_own_quorum) { /* the timeout is below that of the request */
+        buf_put_cstr(query, "&insert_quorum=auto&insert_quorum_timeout=60000");
+    }
+}
 
 int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct slice body,
                                const atomic_bool *cancel, struct net_answer *a, struct err *e)

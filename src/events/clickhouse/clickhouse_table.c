@@ -118,12 +118,17 @@ static void create_view(struct clickhouse *c, const atomic_bool *cancel)
     }
 }
 
-void clickhouse_new_session(struct clickhouse *c)
+void clickhouse_unique_name(char out[UNIQUE_NAME_BYTES])
 {
     static atomic_uint sequence; /* threads may read the same time */
-    (void)snprintf(c->session, sizeof c->session, "tallyman-%llx-%llx-%x",
+    (void)snprintf(out, UNIQUE_NAME_BYTES, "tallyman-%llx-%llx-%x",
                    (unsigned long long)os_clock_real_ms(), (unsigned long long)os_clock_mono_ns(),
                    atomic_fetch_add(&sequence, 1) & 0xfffu);
+}
+
+void clickhouse_new_session(struct clickhouse *c)
+{
+    clickhouse_unique_name(c->session);
 }
 
 static bool describe(struct clickhouse *c, const atomic_bool *cancel, struct buf *out,
@@ -183,8 +188,8 @@ static void check_description(struct clickhouse *c, struct slice description, co
     }
     c->wrote_nothing = false;
     c->replicated = replicated;
-    c->needs_quorum = replicated && json_member(description, SLICE("quorum"), &quorum) &&
-                      (slice_eq(quorum, SLICE("\"0\"")) || slice_eq(quorum, SLICE("\"1\"")));
+    c->has_own_quorum = json_member(description, SLICE("quorum"), &quorum) &&
+                        !slice_eq(quorum, SLICE("\"0\"")) && !slice_eq(quorum, SLICE("\"1\""));
     if (replicated) {
         c->session[0] = '\0';
     }
@@ -234,6 +239,23 @@ static void check(struct clickhouse *c, const atomic_bool *cancel, struct buf *d
     }
 }
 
+/* ClickHouse has it since 26.2, and refuses a request with a setting that it does not have. */
+static void find_deduplicate_insert(struct clickhouse *c, const atomic_bool *cancel,
+                                    struct sink_result *r)
+{
+    struct buf row = {0};
+    struct sink_result found;
+
+    if (run(c, "the settings check",
+            "SELECT 1 FROM system.settings WHERE name = 'deduplicate_insert' FORMAT TSV", cancel,
+            &row, &found)) {
+        c->has_deduplicate_insert = slice_eq(buf_slice(&row), SLICE("1\n"));
+    } else {
+        *r = found;
+    }
+    buf_free(&row);
+}
+
 /* Messages are written with the default database, like statements. */
 static void rename_in_message(const struct clickhouse *c, struct sink_result *r)
 {
@@ -258,6 +280,9 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
     c->adopted = false;
     c->changes = a != NULL ? a->changes : 0;
     check(c, cancel, &description, r);
+    if (r->verdict == SINK_DELIVERED && c->replicated) {
+        find_deduplicate_insert(c, cancel, r);
+    }
     /* The other connections must not go on with a table that this one refuses. */
     bool blocked = slice_starts(slice_cstr(r->text), SLICE("blocked"));
     if (a != NULL && !atomic_exchange(&a->blocked[shard_index(&c->to)], blocked) && blocked) {

@@ -87,6 +87,6 @@ def forward(backend, target, headers, body):
         connection.request("POST", target, body, headers)
         response = connection.getresponse()
         return (response.status, response.read().decode(errors="replace"),
-                [(name, value) for name, value in response.getheaders() if name.startswith("X-")])
+                [(name, value) for name, value in response.getheaders() if name.lower().startswith("x-")])
     finally:
         connection.close()

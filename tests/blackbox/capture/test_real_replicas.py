@@ -1,0 +1,100 @@
+"""Three real replicas behind a round-robin balancer, of which one dies, lags or loses ZooKeeper."""
+import json
+
+import pytest
+import real_replicas
+from clickhouse_relay import Relay
+from mutation_client import TABLE, edit_database
+from person_client import Persons, event
+from real_replicas import RealReplicas
+from waiting import wait_for
+
+pytestmark = [pytest.mark.integration,
+              pytest.mark.skipif(not real_replicas.SUPPORTED, reason="the patch of the library is for x86-64")]
+
+
+@pytest.fixture
+def replicas(request, workdir):
+    with RealReplicas(workdir / "ch", hostile=getattr(request, "param", "hostile") == "hostile") as started:
+        yield started.create_tables()
+
+
+def connect(make_server, replicas, *flags, url=None, **options):
+    client = Persons(make_server("--clickhouse-url", url or replicas.url, *flags, **options), replicas[0].sql)
+    client.server.settle()
+    return client
+
+
+def send_event(client):
+    key = client.capture()
+    return f"SELECT count() FROM {TABLE} FINAL WHERE uuid = '{key}'"
+
+
+def send_person(client):
+    client.send(event("ann", set={"plan": "second"}))
+    return "SELECT count() FROM tallyman.persons_v1 FINAL WHERE properties LIKE '%second%'"
+
+
+def send_correction(client):
+    client.correct(client.first, {"event": "corrected"})
+    return f"SELECT count() FROM {TABLE} FINAL WHERE event = 'corrected'"
+
+
+def lose_the_only_copy(client, replicas, send, table):
+    """One replica stores the insert, and dies before another has fetched it. The retry must store it again."""
+    *others, doomed = replicas
+    client.first = client.capture()
+    client.send(event("ann", set={"plan": "first"}))
+    client.server.settle()
+    replicas.heal()
+    for each in others:
+        each.stop_fetches(table)
+    with replicas.only(doomed):
+        count = send(client)
+        wait_for(lambda: doomed.sql(count) == "1")
+        doomed.kill()
+    for each in others:
+        each.start_fetches()
+    client.server.settle()
+    for each in others:
+        each.sync()
+        assert each.sql(count) == "1"
+    replicas.heal()
+    assert replicas.each(count) == ["1"] * 3
+
+
+@pytest.mark.parametrize("replicas, send, table", [
+    pytest.param("default", send_event, TABLE, id="event"),
+    pytest.param("hostile", send_person, "tallyman.persons_v1", id="person"),
+    pytest.param("default", send_correction, TABLE, id="correction")], indirect=["replicas"])
+def test_a_replica_that_dies_during_an_insert_loses_nothing(make_server, replicas, send, table):
+    lose_the_only_copy(connect(make_server, replicas), replicas, send, table)
+
+
+@pytest.mark.parametrize("replicas", ["default"], indirect=True)
+def test_a_replica_that_is_newer_than_the_checked_one_stores_a_retry(make_server, replicas):
+    with Relay(replicas) as relay:
+        relay.route = lambda sql: None if "deduplicate_insert" in sql else replicas
+        relay.rewrite = lambda parameters, body: sent.update(parameters) or body
+        sent = {}
+        lose_the_only_copy(connect(make_server, replicas, url=relay.url), replicas, send_event, TABLE)
+    assert sent["insert_deduplicate"] == "0" and "deduplicate_insert" not in sent
+
+
+def test_the_upgrade_sends_all_persons_again_once(make_server, replicas):
+    def restart_without_persons(change=""):
+        client.server.stop()
+        edit_database(client.server, change)
+        replicas[0].sql("ALTER TABLE tallyman.persons_v1 DELETE WHERE 1 SETTINGS mutations_sync = 2")
+        client.server.start().settle()
+        replicas.heal()
+        return [json.loads(row["properties"]) for row in client.view("persons")]
+
+    client = connect(make_server, replicas)
+    client.send(event("ann", set={"plan": "paid"}))
+    client.server.settle()
+    released = replicas[0].sql("SELECT 1 + sum(bitShiftRight(cityHash64(engine_full), 4)) FROM system.tables "
+                               "WHERE database = 'tallyman' AND name IN ('persons_v1', 'person_ids_v1')")
+    assert restart_without_persons(f"UPDATE meta SET value = {released} WHERE name = 'persons_target'") == [
+        {"plan": "paid"}]
+    assert restart_without_persons() == []
