@@ -8,13 +8,13 @@ import threading
 
 import pytest
 from artifact_world import BODY, ENV, TUS
+from backup_kit import Remote
 from conftest import BINARY
 from deleted_files import FLAGS, Files, Upload
 from disk_site import merging, warc
 from test_adopt import Canner, adopt
-from test_backup_offsite import Remote
-from test_webhooks import Hook, receiver, start  # noqa: F401 (fixtures)
 from waiting import HANG_SECONDS, wait_for
+from webhook_kit import Hook, receiver, start  # noqa: F401 (fixtures)
 
 pytestmark = pytest.mark.no_engine
 UNVERIFIED = "?unverified=true"

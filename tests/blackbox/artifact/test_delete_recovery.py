@@ -13,11 +13,11 @@ import types
 
 import pytest
 from artifact_world import BODY, ENV, Artifacts
+from backup_kit import Remote
 from capture_world import is_alive
 from conftest import tallyman
 from deleted_files import FLAGS, Files, Upload
 from disk_site import DISK_MIB, MIB, DiskSite, merging, warc  # noqa: F401 (small_disk reads DISK_MIB)
-from test_backup_offsite import Remote
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
 from tracer import Attached
 from waiting import HANG_SECONDS, wait_for

@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 from artifact_world import ENV, Artifacts
+from backup_kit import problems
 from conftest import BINARY, tallyman
 from test_backup import flip
-from test_backup_offsite import problems
 from test_merged_packages import Warcs, warc_files
 from waiting import HANG_SECONDS, wait_for
 

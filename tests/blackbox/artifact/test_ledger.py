@@ -17,8 +17,8 @@ from file_delivery import running
 from live_files import live_paths
 from mutation_client import Client
 from test_merged_packages import warc_files
-from test_webhooks import Hook, receiving
 from waiting import HANG_SECONDS, wait_for
+from webhook_kit import Hook, receiving
 
 ARCHIVE = ("--metadata-retention", "1s", "--release-grace", "1s")
 PENDING = "pending.jsonl.zst"

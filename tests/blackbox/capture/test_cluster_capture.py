@@ -11,7 +11,7 @@ import uuid
 import capture_cluster
 import cluster_kit
 import pytest
-import test_webhooks
+import webhook_kit
 from capture_cluster import has_receipt, pageview, send, tables_of, uuid_of
 from cluster_kit import SOON, LateStatement, Proxy, locked
 from conftest import tallyman, verify
@@ -21,7 +21,7 @@ from waiting import HANG_SECONDS, wait_for
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
 postgres, proxy, instance = cluster_kit.postgres, cluster_kit.proxy, capture_cluster.instance
-receiver = test_webhooks.receiver
+receiver = webhook_kit.receiver
 
 
 def watched_event(proxy):
@@ -200,7 +200,7 @@ def test_nothing_unconfirmed_leaves_the_node(instance, postgres, proxy, receiver
     flags = "--pipeline-key-file", str(workdir / "key"), "--pipeline-allow", "127.0.0.1:*", "--grace-ms", "200ms"
     first = instance.first(*flags)
     client = instance.client()
-    test_webhooks.Hook(client, receiver.url)
+    webhook_kit.Hook(client, receiver.url)
     instance.capture(client)
     client.settle()
     wait_for(lambda: receiver.items, "the webhook")

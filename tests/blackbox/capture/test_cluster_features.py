@@ -11,6 +11,7 @@ import sys
 import threading
 
 import pytest
+from backup_kit import Remote
 from capture_cluster import CaptureInstance, tables_of
 from clickhouse_relay import Relay
 from cluster_kit import Proxy
@@ -21,10 +22,9 @@ from person_client import event
 from real_minio import S3Relay
 from real_postgres import Postgres
 from stored_text import holders
-from test_backup_offsite import Remote
 from test_user_erasure import Erasures, places
-from test_webhooks import Hook, receiving
 from waiting import HANG_SECONDS, wait_for
+from webhook_kit import Hook, receiving
 
 pytestmark = pytest.mark.integration
 TABLES = ("events_v2", "persons_v1", "person_ids_v1")

@@ -14,9 +14,9 @@ from session_checks import STORED, stored_events, too_many_events
 from shard_site import Site, crowd, remove_old_parts_soon, retry_now, run_verify, uuids
 from stored_text import holders
 from test_clickhouse_listener import Project as Dashboard
-from test_webhooks import Hook, receiving
 from stored_rows import overwrite
 from waiting import wait_for
+from webhook_kit import Hook, receiving
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow

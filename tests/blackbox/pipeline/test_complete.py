@@ -13,8 +13,8 @@ from real_minio import S3Relay
 from shard_site import Site, uuids
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from test_reconciliation import EVERYWHERE, externals, users, visible
-from test_webhooks import Hook, receiver, wait_for_metrics  # noqa: F401 (a fixture)
 from waiting import wait_for
+from webhook_kit import Hook, receiver, wait_for_metrics  # noqa: F401 (a fixture)
 
 DISK_MIB = 256
 HELD, EXPIRED = "event_retention_held", "webhook_events_expired"

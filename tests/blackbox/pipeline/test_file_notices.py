@@ -2,14 +2,14 @@
 import random
 
 import pytest
-import test_webhooks
+import webhook_kit
 from artifact_world import BODY, ENV, TUS
 from mutation_client import Client
 from test_merged_packages import warc_files
 from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly, pytest.mark.no_engine]
-receiver, start = test_webhooks.receiver, test_webhooks.start
+receiver, start = webhook_kit.receiver, webhook_kit.start
 METADATA = {"user YW5u,raw /w==": {"user": "ann", "raw": {"base64": "/w=="}}, "user Ig==": {"user": '"'},
             "filename YQ==": {}}
 
@@ -32,8 +32,8 @@ def test_metadata_lasts_until_archival(start, receiver, workdir, merged):
                "--package-max-wait", "1h"]
     (workdir / "out").mkdir()
     cli("project", "set", client.name, "--directory", workdir / "out", "--no-require-checksum", *merging * merged)
-    hook, expected = test_webhooks.Hook(client, receiver.url, source="artifacts"), {}
-    other_project = test_webhooks.Hook(Client(client.server), receiver.url, source="artifacts")
+    hook, expected = webhook_kit.Hook(client, receiver.url, source="artifacts"), {}
+    other_project = webhook_kit.Hook(Client(client.server), receiver.url, source="artifacts")
     for content, (header, metadata) in zip(contents, METADATA.items()):
         created = client.server.request("POST", f"/files/?project={client.name}", content, {
             **TUS, **BODY, "Upload-Length": str(len(content)), "Upload-Metadata": header})

@@ -1,13 +1,13 @@
 """A history webhook sends only the sources that it was created with, and can name SOURCE/STREAM."""
 import pytest
-import test_webhooks
+import webhook_kit
 from conftest import batch, event
 from mutation_client import Client
-from test_webhooks import Hook
 from waiting import wait_for
+from webhook_kit import Hook
 
 pytestmark = pytest.mark.no_engine
-start, receiver = test_webhooks.start, test_webhooks.receiver
+start, receiver = webhook_kit.start, webhook_kit.receiver
 
 
 def limited_key(client, *sources):

@@ -7,8 +7,8 @@ import time
 import pytest
 from conftest import batch, event
 from mutation_client import Client
-from test_webhooks import Hook, receiver, start  # noqa: F401
 from waiting import wait_for
+from webhook_kit import Hook, receiver, start  # noqa: F401
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 

@@ -6,8 +6,8 @@ from clickhouse_relay import Relay
 from export_client import ENV, Export, server_flags
 from mutation_client import TABLE
 from real_minio import S3Relay
-from test_webhooks import Hook, receiving
 from waiting import HANG_SECONDS, wait_for
+from webhook_kit import Hook, receiving
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import re
 import subprocess
 
 import pytest
-import test_webhooks
+import webhook_kit
 from artifact_world import BODY, ENV, TUS
 from conftest import ROOT
 from mutation_client import Client
@@ -14,7 +14,7 @@ from real_minio import exchange
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly, pytest.mark.no_engine]
-receiver, start = test_webhooks.receiver, test_webhooks.start
+receiver, start = webhook_kit.receiver, webhook_kit.start
 NAME, CONTENT = 'Größe "1"; 50%+#?.html', b"<script>alert(1)</script>"
 
 
@@ -36,7 +36,7 @@ def test_a_presigned_url_serves_one_delivered_file_as_an_attachment(start, recei
     client.server.cli("project", "set", client.name, "--endpoint", minio.url, "--region", minio.region,
                       "--bucket", bucket.name, "--credentials-file", str(keys), "--no-require-checksum",
                       "--identifier", "users/42", "--remote-name", "{{OBJECT_ID}}-{{FILENAME}}", check=0)
-    test_webhooks.Hook(client, receiver.url, source="artifacts")
+    webhook_kit.Hook(client, receiver.url, source="artifacts")
     headers = {**TUS, **BODY, "Upload-Length": str(len(CONTENT)),
                "Upload-Metadata": f"filename {base64.b64encode(NAME.encode()).decode()}"}
     assert client.server.request("POST", f"/files/?project={client.name}", CONTENT, headers).status == 201

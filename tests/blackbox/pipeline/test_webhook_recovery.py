@@ -4,12 +4,12 @@ import socket
 import threading
 
 import pytest
-import test_webhooks
+import webhook_kit
 from mutation_client import Client
-from test_webhooks import Hook
 from waiting import wait_for
+from webhook_kit import Hook
 
-receiver, start = test_webhooks.receiver, test_webhooks.start
+receiver, start = webhook_kit.receiver, webhook_kit.start
 pytestmark = pytest.mark.integration
 
 

@@ -8,8 +8,8 @@ import re
 from export_client import Export, now
 from person_client import Persons
 from session_checks import STORED, check_against_events
-from test_webhooks import Hook, receiving
 from waiting import wait_for
+from webhook_kit import Hook, receiving
 
 USERS = ("ann", "bob", "cat")  # the same in all projects
 VIEW = "$pageview"

@@ -9,12 +9,12 @@ import subprocess
 import pytest
 import tracer
 from artifact_world import ENV
+from backup_kit import Remote, append, upload
 from conftest import BINARY
 from mutation_client import Client, edit_database
 from person_client import Persons, identify
 from real_minio import S3Relay
 from stored_text import holders
-from test_backup_offsite import Remote, append, upload
 from waiting import HANG_SECONDS, wait_for
 
 STORE, DELIVERY = "tallyman.sqlite", "delivery.sqlite"

@@ -1,8 +1,8 @@
 """The lists of files in a bucket: how many a run downloads, and their limit."""
 import pytest
+from backup_kit import IMPAIRED, problems, remote  # noqa: F401 (a fixture)
 from file_delivery import running
 from real_minio import S3Relay
-from test_backup_offsite import IMPAIRED, problems, remote  # noqa: F401 (a fixture)
 from test_ledger import ARCHIVE, Files
 from waiting import wait_for
 

@@ -6,9 +6,9 @@ import shutil
 import sqlite3
 
 import pytest
+from backup_kit import append, remote  # noqa: F401 (a fixture)
 from conftest import tallyman
 from mutation_client import edit_database
-from test_backup_offsite import append, remote  # noqa: F401 (a fixture)
 from test_disk_reserve import free_bytes, problems
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
 from test_maintenance_space import CONTENT, DISK_MIB, MARGIN, MIB, REFUSAL, start  # noqa: F401 (for the fixtures)

@@ -5,8 +5,8 @@ import sqlite3
 import subprocess
 
 import pytest
+from backup_kit import remote, run  # noqa: F401 (a fixture)
 from conftest import BINARY
-from test_backup_offsite import remote, run  # noqa: F401 (a fixture)
 
 pytestmark = pytest.mark.no_engine
 

@@ -5,13 +5,13 @@ import os
 import shutil
 
 import pytest
+from backup_kit import Remote
 from capture_world import Far
 from conftest import tallyman
 from live_files import live_paths
 from mutation_client import TABLE, Client, edit_database
 from person_client import Persons, event
 from stored_text import holders
-from test_backup_offsite import Remote
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration

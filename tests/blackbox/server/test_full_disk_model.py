@@ -17,10 +17,10 @@ import shutil
 
 import pytest
 from artifact_world import ENV, TUS
+from backup_kit import Remote
 from conftest import tallyman
 from disk_site import DISK_MIB, MIB, DiskSite, merging, warc  # noqa: F401 (small_disk reads DISK_MIB)
 from mutation_client import Client
-from test_backup_offsite import Remote
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
 from waiting import wait_for
 

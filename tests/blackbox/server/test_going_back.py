@@ -8,6 +8,7 @@ import time
 import zlib
 
 import pytest
+from backup_kit import DAY_MS, Remote, append, problems, run
 from both_engines import EAGER
 from capture_world import Far
 from conftest import BINARY, replay_all, tallyman, verify
@@ -16,7 +17,6 @@ from mutation_client import TABLE, Client, edit_database
 from person_client import Persons, event, identify
 from session_checks import ask, stored_events
 from stored_text import holders
-from test_backup_offsite import DAY_MS, Remote, append, problems, run
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration

@@ -5,9 +5,9 @@ import shutil
 
 import pytest
 from artifact_world import BODY, ENV, TUS
+from backup_kit import Remote
 from conftest import tallyman
 from mutation_client import Client
-from test_backup_offsite import Remote
 from test_disk_reserve import events, free_bytes, problems, send, status
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
 from waiting import HANG_SECONDS, wait_for

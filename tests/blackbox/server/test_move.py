@@ -12,9 +12,9 @@ import uuid
 
 import pytest
 from artifact_world import BODY, TUS
+from backup_kit import Remote
 from conftest import BINARY, ROOT, batch, event, verify
 from mutation_client import Client
-from test_backup_offsite import Remote
 from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]

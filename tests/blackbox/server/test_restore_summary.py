@@ -7,9 +7,9 @@ import subprocess
 import pytest
 from conftest import BINARY, tallyman
 from mutation_client import Client
-from test_webhooks import Hook, receiver, start  # noqa: F401 (fixtures)
 from upgrade.upgrade_support import unpack
 from waiting import HANG_SECONDS, wait_for
+from webhook_kit import Hook, receiver, start  # noqa: F401 (fixtures)
 
 pytestmark = pytest.mark.integration
 

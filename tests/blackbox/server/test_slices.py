@@ -13,8 +13,8 @@ import pytest
 from conftest import ROOT, free_port
 from mutation_client import edit_database
 from person_client import Persons, event
-from test_webhooks import Hook, start  # noqa: F401
 from waiting import HANG_SECONDS, wait_for
+from webhook_kit import Hook, start  # noqa: F401
 from wrong_clock import restart_with_clock
 
 ROWS = 2100  # more than any slice handles

@@ -19,8 +19,8 @@ from export_client import ENV, now
 from make_9e08048 import SHOP, bearer, pack, running, save, succeed, write_file
 from person_client import event, identify
 from real_minio import Minio
-from test_webhooks import Hook
 from waiting import HANG_SECONDS, wait_for
+from webhook_kit import Hook
 from world_20aeac3 import S3_ADDRESS, WEBHOOK_ADDRESS, Shop, destinations
 
 # These depend on the time, or on whether the data was restored.

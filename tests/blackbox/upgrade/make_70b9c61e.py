@@ -24,8 +24,8 @@ from make_20aeac3 import record_commands
 from make_9e08048 import CHECKOUT, assert_portable, pack, running, save, succeed
 from make_edfd2b29 import write_indexed_history, write_visits
 from real_minio import Minio
-from test_webhooks import Hook
 from waiting import wait_for
+from webhook_kit import Hook
 from world_20aeac3 import S3_ADDRESS, WEBHOOK_ADDRESS, destinations
 from world_70b9c61e import COMMANDS, REPORTS, Site
 from world_edfd2b29 import PERIOD

@@ -26,7 +26,7 @@ from make_a29c86f3 import COMMANDS as EARLIER_COMMANDS
 from make_a29c86f3 import write_deleted_file, write_limited_key
 from make_edfd2b29 import write_indexed_history, write_visits
 from real_minio import Minio
-from test_webhooks import Hook
+from webhook_kit import Hook
 from world_20aeac3 import WEBHOOK_ADDRESS, destinations
 from world_70b9c61e import Site
 from world_b668abf0 import PROXIES, append_orders, run_setup

@@ -24,8 +24,8 @@ from make_20aeac3 import record_commands
 from make_9e08048 import SHOP, assert_portable, pack, running, save, succeed, write_file
 from person_client import identify
 from real_minio import Minio
-from test_webhooks import Hook
 from waiting import HANG_SECONDS
+from webhook_kit import Hook
 from world_20aeac3 import WEBHOOK_ADDRESS, destinations
 from world_bbfbfa79 import COMMANDS, Site, bucket_options
 

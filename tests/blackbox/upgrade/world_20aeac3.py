@@ -9,8 +9,8 @@ from contract import Contract
 from export_client import Export
 from person_client import Persons
 from test_archive_tls import pump
-from test_webhooks import Hook, receiving
 from waiting import wait_for
+from webhook_kit import Hook, receiving
 
 # The fixture stores these addresses, but nothing connects to them: the proxy maps each to a port of the current run.
 WEBHOOK_ADDRESS, S3_ADDRESS = "127.0.0.1:1", "127.0.0.1:2"
