@@ -96,6 +96,10 @@ static int check_directory(const struct command *c, const char *data, bool pause
         return err_set(e, ERR_NOT_FOUND,
                        "%.200s is not a data directory; give the server's with --data", data);
     }
+    if (c->op->effect == EFFECT_READ) {
+        output_error(c->target.verb, "warning: %s has no data; check --data", data);
+        return 0;
+    }
     output_error(c->target.verb,
                  "warning: %s has no data, so this applies only to a server that starts there "
                  "later; check --data",
@@ -103,8 +107,9 @@ static int check_directory(const struct command *c, const char *data, bool pause
     return 0;
 }
 
-/* The lock: held when no server runs. -EWOULDBLOCK: one does. */
-static int take_lock(const char *data, int *fd, struct err *e)
+/* The lock: held when no server runs. -EWOULDBLOCK: one does. A command that only reads creates no
+ * file: without the lock file no server runs, so it goes on with a negative *fd. */
+static int take_lock(const char *data, bool only_reads, int *fd, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
     int r = backup_join(path, data, "lock", e);
@@ -112,7 +117,10 @@ static int take_lock(const char *data, int *fd, struct err *e)
         return r;
     }
     os_create_files_as_owner_of(data);
-    *fd = os_open(path, O_RDWR | O_CREAT, 0600);
+    *fd = os_open(path, only_reads ? O_RDWR : O_RDWR | O_CREAT, 0600);
+    if (*fd == -ENOENT && only_reads) {
+        return 0;
+    }
     if (*fd < 0) {
         return err_os(e, *fd, "open", path);
     }
@@ -136,7 +144,7 @@ static int run(struct command *c)
     }
     int r = c->target.url != NULL ? ERR_LOCKED : check_directory(c, data, pauses, &e);
     if (r == 0) {
-        r = take_lock(data, &fd, &e);
+        r = take_lock(data, c->op->effect == EFFECT_READ, &fd, &e);
     }
     if (r == 0) {
         code = by_hand(c, data, pauses ? *reason : NULL);

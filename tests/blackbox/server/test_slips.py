@@ -199,6 +199,13 @@ def test_an_empty_folder_is_paused_for_its_first_start(make_server, workdir):
     assert shown.stdout.startswith("paused since") and shown.stderr == ""
 
 
+def test_showing_the_pause_of_an_empty_folder_creates_nothing(workdir):
+    (workdir / "empty").mkdir()
+    shown = sinks("show", workdir / "empty")
+    assert shown.stdout == "not paused\n" and "has no data; check --data" in shown.stderr
+    assert list((workdir / "empty").iterdir()) == []
+
+
 def test_an_existing_pause_is_resumed_in_any_folder(workdir):
     sinks("pause", workdir)
     (workdir / "notes.txt").touch()
