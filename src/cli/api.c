@@ -34,7 +34,7 @@ static void print_refusal(const char *verb, const struct client *client,
 bool api_call(const struct client_target *target, const struct client_request *req,
               struct client_answer *answer, int *code)
 {
-    return api_call_about(target, req, SLICE(""), answer, code);
+    return api_call_about(target, req, SLICE(""), NULL, answer, code);
 }
 
 int api_post(const struct client_target *target, const char *path, struct slice body,
@@ -58,7 +58,8 @@ int api_post(const struct client_target *target, const char *path, struct slice 
 }
 
 bool api_call_about(const struct client_target *target, const struct client_request *req,
-                    struct slice operands, struct client_answer *answer, int *code)
+                    struct slice operands, const char *tolerated, struct client_answer *answer,
+                    int *code)
 {
     struct err e = {0};
     struct client *client = NULL;
@@ -69,7 +70,9 @@ bool api_call_about(const struct client_target *target, const struct client_requ
     }
     /* The 410 of an archived file carries its record, which the command shows. */
     bool archived = answer->status == 410 && api_text(buf_slice(&answer->body), "record").len > 0;
-    if (r == 0 && !archived && (answer->status < 200 || answer->status > 299)) {
+    bool expected = answer->status == 404 && tolerated != NULL &&
+                    slice_eq(api_text(buf_slice(&answer->body), "message"), slice_cstr(tolerated));
+    if (r == 0 && !archived && !expected && (answer->status < 200 || answer->status > 299)) {
         print_refusal(target->verb, client, answer, operands);
         r = ERR_REFUSED;
     }

@@ -9,9 +9,11 @@
  * False: the reason is on standard error and *code is the exit code. */
 bool api_call(const struct client_target *target, const struct client_request *req,
               struct client_answer *answer, int *code);
-/* The same. If the server finds nothing, the error quotes `operands`. */
+/* The same. If the server finds nothing, the error quotes `operands`. A 404 with the
+ * message `tolerated`, which may be NULL, is a success. */
 bool api_call_about(const struct client_target *target, const struct client_request *req,
-                    struct slice operands, struct client_answer *answer, int *code);
+                    struct slice operands, const char *tolerated, struct client_answer *answer,
+                    int *code);
 /* A POST, which is repeated for target->retry_s. Its result replaces *response, unless that is
  * NULL. Returns the exit code. */
 int api_post(const struct client_target *target, const char *path, struct slice body,

@@ -13,6 +13,9 @@
 
 #define COMMAND_INPUTS_MAX 64 /* including members that are options */
 
+/* The help's heading for the input with member_options, a project's `artifacts`, and its members. */
+#define COMMAND_FILE_OPTIONS "For a project that receives files"
+
 struct command {
     const struct operation *op;
     const struct command_style *style; /* only command_send works without one */
@@ -20,7 +23,8 @@ struct command {
     struct client_request request;          /* a style may set its sink */
     const char *values[COMMAND_INPUTS_MAX]; /* of the inputs, as typed; NULL if not given */
     void *row_ctx;                          /* for print_row */
-    size_t *widths; /* of a table that continues over pages; zeroed before its heading */
+    size_t *widths;            /* of a table that continues over pages; zeroed before its heading */
+    const char *tolerated_404; /* command_send takes a 404 with this message for a success */
     bool json;
 };
 

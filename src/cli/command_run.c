@@ -246,7 +246,8 @@ int command_send(struct command *c, struct client_answer *response)
         struct buf operands = {0};
 
         command_put_operands(&operands, c);
-        (void)api_call_about(&c->target, &req, buf_slice(&operands), response, &code);
+        (void)api_call_about(&c->target, &req, buf_slice(&operands), c->tolerated_404, response,
+                             &code);
         buf_free(&operands);
     }
     for (size_t i = 0; i < 3; i++) {

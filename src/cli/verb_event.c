@@ -199,7 +199,9 @@ static int list_persons(struct command *c)
 /* Names the distinct IDs that are linked to `user`, since the erasure reaches all of them. */
 static void show_linked_ids(struct command *c, const char *user)
 {
-    struct command find = {.op = operation_find("find-person"), .target = c->target};
+    struct command find = {.op = operation_find("find-person"),
+                           .target = c->target,
+                           .tolerated_404 = "no person has this distinct id"};
     struct client_answer response = {0};
 
     *command_value(&find, "id") = *command_value(c, "id");
@@ -208,6 +210,10 @@ static void show_linked_ids(struct command *c, const char *user)
     if (command_send(&find, &response) != EXIT_DONE) {
         output_error(c->target.verb, "cannot list the linked IDs; any that exist are erased too");
         return;
+    }
+    if (response.status == 404) {
+        output_error(c->target.verb, "\"%s\" has no person, so only events with this ID are erased",
+                     user);
     }
     struct json_iter ids = json_iter_array(api_text(buf_slice(&response.body), "distinct_ids"));
     for (struct slice id; json_next_element(&ids, &id);) {

@@ -125,3 +125,12 @@ def test_json_on_a_terminal_escapes_c1_controls(server):
 def test_a_bad_number_is_a_usage_error(server, command):
     words = command.split()
     assert words[-2] + ": " in server.cli(*words, check=2).stderr
+
+
+def test_an_erasure_tells_a_user_without_a_person_from_a_missing_project(server):
+    no_person = '"bob" has no person, so only events with this ID are erased'
+    for command in ("person", "erase", "{}", "bob"), ("event", "erase", "{}", "--person-id", "bob"):
+        said = server.cli(*(word.format("shop") for word in command), check=2).stderr
+        assert no_person in said and "not_found" not in said and "cannot list" not in said
+        said = server.cli(*(word.format("shpo") for word in command), check=2).stderr
+        assert no_person not in said and "not_found" in said and "cannot list" in said
