@@ -120,6 +120,17 @@ def setting_row(key: str, kind: str, default: str, minimum: str, maximum: str, m
     return [f"`{key}`", f"`{default}`" if default else "", limits, meaning]
 
 
+def setting_groups(tables: dict[str, list[Row]]) -> Iterator[tuple[str, list[Row]]]:
+    for symbol, heading in tables["group"]:
+        yield heading, [setting_row(*row) for group, *row in tables["setting"] if group == symbol]
+
+
+def settings_page(tables: dict[str, list[Row]]) -> Iterator[str]:
+    for heading, rows in setting_groups(tables):
+        yield f"## {heading}"
+        yield table(["Setting", "Default", "Range", "Meaning"], rows)
+
+
 def error_rows(errors: list[Row]) -> Iterator[Row]:
     """An internal code that some endpoints return anyway has its status in errors.txt: `name 503: meaning`."""
     entries = re.findall(r"^(\w+)(?: (\d+))?: (.+)$", (HERE / "errors.txt").read_text(), re.M)
@@ -203,11 +214,10 @@ def api_page(operations: list[Object]) -> Iterator[str]:
 def generate(build: Path) -> dict[str, str]:
     tables = read_tables(build)
     operations = read_operations(build / "tallyman")
-    settings = (setting_row(*row) for row in tables["setting"])
     metrics = ([f"`{name}`", *rest] for name, *rest in tables["metric"])
     pages: dict[str, Iterable[str]] = {
         "cli.md": commands_page(build / "tallyman", tables["command"], operations),
-        "configuration.md": [table(["Setting", "Default", "Range", "Meaning"], settings)],
+        "configuration.md": settings_page(tables),
         "management-api.md": api_page(operations),
         "errors.md": [table(["Code", "Status", "Retry", "Meaning"], error_rows(tables["error"]))],
         "metrics.md": [table(["Metric", "Type", "Meaning"], metrics)],

@@ -8,7 +8,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Iterable, Iterator
 
-from generate import HERE, output_of, read_tables, setting_row
+from generate import HERE, output_of, read_tables, setting_groups
 
 COMPLETION = HERE.parents[1] / "packaging/completion.bash"
 # Rows of --help: "  key list --instance   Summary" and "  --data DIR   Meaning".
@@ -49,10 +49,12 @@ def format_settings(build: Path, config: str) -> Iterator[str]:
     yield escape("A JSON object, which may have comments. Relative paths are relative to the file. Flags (--grace-ms) "
                  "and environment variables (TALLYMAN_GRACE_MS) override its keys (grace_ms). Changes need a restart.")
     yield ".SH SETTINGS"
-    for row in read_tables(build)["setting"]:
-        key, default, limits, meaning = (cell.strip("`") for cell in setting_row(*row))
-        details = "; ".join(filter(None, [default and f"default {default}", limits]))
-        yield entry(key, f"{meaning} ({details})" if details else meaning)
+    for heading, rows in setting_groups(read_tables(build)):
+        yield f".SS {escape(heading)}"
+        for row in rows:
+            key, default, limits, meaning = (cell.strip("`") for cell in row)
+            details = "; ".join(filter(None, [default and f"default {default}", limits]))
+            yield entry(key, f"{meaning} ({details})" if details else meaning)
 
 
 def write(path: Path, text: str) -> None:

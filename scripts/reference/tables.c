@@ -10,9 +10,10 @@
 
 #define COMMAND(name, ...)     printf("command\t%s\n", #name);
 #define SUBCOMMAND(name, help) printf("command\t%s\n", name);
-#define SETTING(symbol, key, type, fallback, min, max, flag, environment, help)          \
-    printf("setting\t%s\t%s\t%s\t%" PRIu64 "\t%" PRIu64 "\t%s\n", #key, #type, fallback, \
-           (uint64_t)(min), (uint64_t)(max), help);
+#define GROUP(symbol, heading) printf("group\t%s\t%s\n", #symbol, heading);
+#define SETTING(symbol, key, group, type, fallback, min, max, flag, environment, help)     \
+    printf("setting\t%s\t%s\t%s\t%s\t%" PRIu64 "\t%" PRIu64 "\t%s\n", #group, #key, #type, \
+           fallback, (uint64_t)(min), (uint64_t)(max), help);
 #define ERROR(symbol, name, status, retry, level) \
     printf("error\t%s\t%d\t%d\n", name, status, retry);
 #define METRIC(symbol, name, type, help) printf("metric\t%s\t%s\t%s\n", name, type, help);
@@ -21,6 +22,7 @@ int main(void)
 {
     VERBS(COMMAND)
     LOCAL_SUBCOMMANDS(SUBCOMMAND)
+    CONFIG_GROUPS(GROUP)
     CONFIG_KEYS(SETTING)
     ERR_TABLE(ERROR)
     METRICS_TABLE(METRIC)

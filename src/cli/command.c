@@ -144,9 +144,14 @@ static void add_input(struct parser *p, uint32_t bit, const struct operation *op
         option.value = "ID";
         option.help = "The project, instead of the argument PROJECT";
     }
+    if (member || f->member_options) {
+        option.group = COMMAND_FILE_OPTIONS;
+    }
     add_option(p, bit, option)->member = member;
     if (negated_name(op, f, name) != NULL) {
-        add_option(p, bit, (struct arg_option){name, .help = "Turn that off"})->member = member;
+        struct arg_option off = {name, .help = "Turn that off", .group = option.group};
+
+        add_option(p, bit, off)->member = member;
     }
 }
 
@@ -209,6 +214,7 @@ static int print_help(struct parser *p, struct arg_verb verb)
     }
     buf_put_char(&about, '\0');
     verb.about = about.failed ? "" : about.ptr;
+    verb.groups = (const char *const[]){COMMAND_FILE_OPTIONS, NULL};
     args_help(&verb);
     buf_free(&about);
     return EXIT_DONE;

@@ -13,7 +13,7 @@
 
 #define COMMAND_INPUTS_MAX 64 /* including members that are options */
 
-/* The help's heading for the input with member_options, a project's `artifacts`, and its members. */
+/* The heading in the help for a project's `artifacts`, which alone has member_options. */
 #define COMMAND_FILE_OPTIONS "For a project that receives files"
 
 struct command {

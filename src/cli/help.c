@@ -178,6 +178,17 @@ static const char *const lines[] = {
 };
 #define LINE_COUNT (sizeof lines / sizeof *lines)
 
+/* What `tallyman --help` shows on a terminal. scripts/tidy limits the number of commands. */
+static const struct {
+    const char *heading, *commands;
+} core[] = {
+    {"Server", "serve setup console status backup restore verify"},
+    {"Projects", "project key limit pipeline"},
+    {"Analytics", "query analyze import rejected person"},
+    {"History", "append replay follow"},
+    {"Files", "put artifact"},
+};
+
 /* Summaries for the short overview, of the commands that have only subcommands. */
 static const char *const parents[][2] = {
     {"sinks", "Pause and resume deliveries, or adopt a ClickHouse table"},
@@ -266,10 +277,13 @@ static void print_section(size_t heading, bool brief)
 
 #define COMMAND_HELP "`tallyman help COMMAND` prints a command's options and examples.\n"
 
-void help_print_overview(void)
+#define TITLE                               \
+    "usage: tallyman COMMAND [OPTIONS]\n\n" \
+    "A durable ingestion server for analytics events, history and large files.\n"
+
+static void print_all(void)
 {
-    output_printf("usage: tallyman COMMAND [OPTIONS]\n\n"
-                  "A durable ingestion server for analytics events, history and large files.\n");
+    output_printf(TITLE);
     print_summaries(NULL, false);
     output_printf("\n");
     for (size_t i = 0; i < LINE_COUNT; i++) {
@@ -282,6 +296,29 @@ void help_print_overview(void)
                   "A project is the command's first argument, or --project ID.\n"
                   "Exit codes: 0 success, 1 failure, 2 invalid usage or configuration,\n"
                   "3 integrity violation, 4 incomplete backup or import.\n");
+}
+
+static void print_core(void)
+{
+    output_printf(TITLE);
+    for (size_t i = 0; i < sizeof core / sizeof *core; i++) {
+        output_printf("\n%s:\n", core[i].heading);
+        for (const char *name = core[i].commands; *name != '\0'; name += strspn(name, " ")) {
+            print_summaries(name, true);
+            name += strcspn(name, " ");
+        }
+    }
+    output_printf("\n" COMMAND_HELP
+                  "`tallyman help all` lists every command, and the exit codes.\n");
+}
+
+void help_print_overview(void)
+{
+    if (output_is_terminal(1)) {
+        print_core();
+    } else {
+        print_all();
+    }
 }
 
 static bool heading_has_word(const char *heading, const char *word)
@@ -301,6 +338,10 @@ bool help_print_sections(const char *topic)
 {
     bool found = false;
 
+    if (strcmp(topic, "all") == 0) {
+        print_all();
+        return true;
+    }
     for (size_t i = 0; i < LINE_COUNT; i++) {
         if (is_heading(lines[i]) && heading_has_word(lines[i], topic)) {
             print_section(i, false);

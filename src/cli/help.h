@@ -4,8 +4,10 @@
 
 #include <stdbool.h>
 
+/* A terminal gets only the core commands, and a pipe gets every command and subcommand. */
 void help_print_overview(void);
-/* Prints the overview's sections whose heading has the word `topic`. False if there is none. */
+/* Prints the sections whose heading has the word `topic`, or every one for "all". False if there
+ * is none. */
 bool help_print_sections(const char *topic);
 /* What to pass to `tallyman help` instead of a usual word that is no command, or NULL. */
 const char *help_find_hint(const char *word);

@@ -16,7 +16,8 @@
 static struct arg_texts metadata;
 static const struct arg_option options[] = {
     {"metadata", ARG_TEXTS, &metadata, "NAME=TEMPLATE",
-     .help = "Metadata of the Archive item or S3 object; may be repeated"},
+     .help = "Metadata of the Archive item or S3 object; may be repeated",
+     .group = COMMAND_FILE_OPTIONS},
     {0}};
 
 static uint64_t wait_s = DELETE_WAIT_S;

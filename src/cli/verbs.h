@@ -9,7 +9,7 @@
 #define VERBS(X)                                                              \
     X(serve, "Run the server")                                                \
     X(setup, "Configure the server and a TLS proxy for a public address")     \
-    X(deliver, "Deliver accepted files to their destinations")                \
+    X(deliver, "Deliver files to their destinations (started by serve)")      \
     X(relay, "Make the HTTP requests of pipelines (started by serve)")        \
     X(pipeline, "Manage pipelines; `pipeline keygen FILE` creates their key") \
     X(import, "Import events from CSV files or other services' exports")      \

@@ -26,9 +26,15 @@
 #include "json/write.h"
 
 const struct config_row config_rows[CONFIG_KEY_COUNT] = {
-#define X(sym, field, type, def, min, max, flag, env, help) \
-    {#field, flag, env, def, help, CONFIG_##type, min, max},
+#define X(sym, field, group, type, def, min, max, flag, env, help) \
+    {#field, flag, env, def, help, CONFIG_##type, min, max, CONFIG_GROUP_##group},
     CONFIG_KEYS(X)
+#undef X
+};
+
+static const char *const group_headings[CONFIG_GROUP_COUNT + 1] = {
+#define X(sym, heading) heading,
+    CONFIG_GROUPS(X)
 #undef X
 };
 
@@ -37,13 +43,13 @@ const struct config_row config_rows[CONFIG_KEY_COUNT] = {
 
 static const char *const origin_names[] = {"default", "file", "env", "flag"};
 
-#define IS_TEXT                                             0
-#define IS_BYTES                                            0
-#define IS_UINT                                             0
-#define IS_MS                                               0
-#define IS_LEVEL                                            0
-#define IS_FLAG                                             1
-#define X(sym, field, type, def, min, max, flag, env, help) +IS_##type
+#define IS_TEXT                                                    0
+#define IS_BYTES                                                   0
+#define IS_UINT                                                    0
+#define IS_MS                                                      0
+#define IS_LEVEL                                                   0
+#define IS_FLAG                                                    1
+#define X(sym, field, group, type, def, min, max, flag, env, help) +IS_##type
 enum {
     SWITCH_COUNT = CONFIG_KEYS(X), /* --no-NAME */
     OWN_COUNT = 3,                 /* --config and the like */
@@ -350,7 +356,7 @@ void config_free(struct config *c)
 #define FREE_MS(field)
 #define FREE_LEVEL(field)
 #define FREE_FLAG(field)
-#define X(sym, field, type, def, min, max, flag, env, help) FREE_##type(field)
+#define X(sym, field, group, type, def, min, max, flag, env, help) FREE_##type(field)
     CONFIG_KEYS(X)
 #undef X
     token_forget(&c->token);
@@ -407,7 +413,8 @@ static void fill_switches(struct begin *b)
         b->options[CONFIG_KEY_COUNT + n] = (struct arg_option){.name = b->off_name[n],
                                                                .type = ARG_SWITCH,
                                                                .target = &b->off[i],
-                                                               .help = b->off_help[n]};
+                                                               .help = b->off_help[n],
+                                                               .group = group_headings[row->group]};
         n++;
     }
     ensure(n == SWITCH_COUNT);
@@ -431,7 +438,8 @@ static void fill_options(struct begin *b)
                                             .type = ARG_TEXT,
                                             .target = &b->flags[i],
                                             .value = values[row->type],
-                                            .help = b->help[i]};
+                                            .help = b->help[i],
+                                            .group = group_headings[row->group]};
     }
     fill_switches(b);
     struct arg_option *own = &b->options[CONFIG_KEY_COUNT + SWITCH_COUNT];
@@ -480,6 +488,7 @@ bool config_begin(struct config *c, const char *verb, const char *about, int arg
                 "--no-NAME stands for --NAME off.\n",
         .options = b.options,
         .option_count = OPTION_COUNT,
+        .groups = group_headings,
     };
     struct args args;
     if (!args_begin(&table, argc, argv, &args, exit_code)) {

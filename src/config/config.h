@@ -22,10 +22,17 @@
 #include "store/shard_layout.h"
 
 enum config_key {
-#define X(sym, field, type, def, min, max, flag, env, help) CONFIG_##sym,
+#define X(sym, field, group, type, def, min, max, flag, env, help) CONFIG_##sym,
     CONFIG_KEYS(X)
 #undef X
         CONFIG_KEY_COUNT
+};
+
+enum config_group {
+#define X(sym, heading) CONFIG_GROUP_##sym,
+    CONFIG_GROUPS(X)
+#undef X
+        CONFIG_GROUP_COUNT
 };
 
 enum config_type { CONFIG_TEXT, CONFIG_BYTES, CONFIG_UINT, CONFIG_MS, CONFIG_LEVEL, CONFIG_FLAG };
@@ -39,7 +46,7 @@ enum config_origin { CONFIG_FROM_DEFAULT, CONFIG_FROM_FILE, CONFIG_FROM_ENV, CON
 #define CONFIG_C_FLAG  bool
 
 struct config {
-#define X(sym, field, type, def, min, max, flag, env, help) CONFIG_C_##type field;
+#define X(sym, field, group, type, def, min, max, flag, env, help) CONFIG_C_##type field;
     CONFIG_KEYS(X)
 #undef X
     enum config_origin origin[CONFIG_KEY_COUNT];
@@ -59,6 +66,7 @@ struct config_row {
     const char *name, *flag, *env, *fallback, *help;
     enum config_type type;
     uint64_t min, max;
+    enum config_group group;
 };
 extern const struct config_row config_rows[CONFIG_KEY_COUNT];
 

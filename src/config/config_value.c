@@ -15,7 +15,7 @@
 static const char *const level_names[] = {"debug", "info", "warn", "error"};
 
 static const size_t offsets[CONFIG_KEY_COUNT] = {
-#define X(sym, field, type, def, min, max, flag, env, help) offsetof(struct config, field),
+#define X(sym, field, group, type, def, min, max, flag, env, help) offsetof(struct config, field),
     CONFIG_KEYS(X)
 #undef X
 };

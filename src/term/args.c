@@ -251,6 +251,35 @@ int args_parse(const struct arg_verb *verb, int argc, char **argv, struct args *
     return apply_config(&extended, seen, e);
 }
 
+static bool is_in_group(const struct arg_option *o, const char *group)
+{
+    if (o->group == NULL || group == NULL) {
+        return o->group == group;
+    }
+    return strcmp(o->group, group) == 0;
+}
+
+/* Prints a group's options under its heading, or with NULL the ungrouped ones. Returns how many. */
+static size_t print_options(const struct arg_verb *verb, const char *group, int width)
+{
+    size_t printed = 0;
+
+    for (size_t i = 0; i < verb->option_count; i++) {
+        const struct arg_option *o = &verb->options[i];
+        int used = 2 + (int)strlen(o->name) + (o->value != NULL ? 1 + (int)strlen(o->value) : 0);
+
+        if (!is_in_group(o, group)) {
+            continue;
+        }
+        if (printed++ == 0 && group != NULL) {
+            output_printf("\n%s:\n", group);
+        }
+        output_printf("  --%s%s%s%*s  %s\n", o->name, o->value != NULL ? " " : "",
+                      o->value != NULL ? o->value : "", width - used, "", o->help);
+    }
+    return printed;
+}
+
 void args_help(const struct arg_verb *verb)
 {
     struct extended_verb extended;
@@ -266,13 +295,12 @@ void args_help(const struct arg_verb *verb)
         size_t w = 2 + strlen(o->name) + (o->value != NULL ? 1 + strlen(o->value) : 0);
         width = (int)w > width ? (int)w : width;
     }
-    for (size_t i = 0; i < verb->option_count; i++) {
-        const struct arg_option *o = &verb->options[i];
-        int used = 2 + (int)strlen(o->name) + (o->value != NULL ? 1 + (int)strlen(o->value) : 0);
-        output_printf("  --%s%s%s%*s  %s\n", o->name, o->value != NULL ? " " : "",
-                      o->value != NULL ? o->value : "", width - used, "", o->help);
-    }
+    size_t printed = print_options(verb, NULL, width);
     output_printf("  %-*s  %s\n", width, "--help", "print this help");
+    for (size_t i = 0; verb->groups != NULL && verb->groups[i] != NULL; i++) {
+        printed += print_options(verb, verb->groups[i], width);
+    }
+    ensure(printed == verb->option_count); /* no option has a group that the verb lacks */
     if (verb->more != NULL) {
         output_put(SLICE("\n"));
         output_put(slice_cstr(verb->more));

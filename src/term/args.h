@@ -39,6 +39,7 @@ struct arg_option {
     const char *help;
     uint64_t min, max; /* of numbers and seconds */
     bool *given;       /* may be NULL */
+    const char *group; /* one of the verb's groups, or NULL to be listed before them */
 };
 
 /* Table rows that check the target's type. The last argument is the help, which `.given = &flag`
@@ -68,6 +69,8 @@ struct arg_verb {
     const struct arg_option *options;
     size_t option_count;
     unsigned operands_min, operands_max;
+    const char *const
+        *groups; /* headings in the help, in order and ending with NULL; may be NULL */
 };
 
 #define ARGS_OPERANDS_MAX 4096 /* a shell's FILE* */

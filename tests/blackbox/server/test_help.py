@@ -1,5 +1,7 @@
 """Every command's help ends with examples, which are listed in src/cli/help.c."""
+import contextlib
 import functools
+import json
 import os
 import pty
 import re
@@ -37,16 +39,53 @@ def test_every_command_is_listed_once_under_a_heading():
     assert sorted(set(grouped)) == sorted(commands_in(overview))
 
 
-def test_a_terminal_gets_one_line_for_each_top_level_command():
+def on_a_terminal(*args):
     master, slave = pty.openpty()
-    with open(master) as screen, subprocess.Popen([BINARY, "--help"], stdout=slave):
+    with open(master) as screen, subprocess.Popen([BINARY, *args], stdout=slave):
         os.close(slave)
         shown = ""
-        while not shown.endswith(help_of("")[-40:]):
-            shown += screen.readline()
+        with contextlib.suppress(OSError):  # the end of a terminal's output
+            for line in screen:
+                shown += line
+    assert max(map(len, shown.splitlines())) <= 80
+    return shown
+
+
+def options_by_heading(text):
+    groups = re.findall(r"^(?:([A-Z].*):\n)?((?:  --.*\n)+)", text, re.M)
+    return {heading: re.findall(r"^  (--\S+)", options, re.M) for heading, options in groups}
+
+
+def test_a_terminal_gets_the_core_commands_first():
+    shown = on_a_terminal("--help")
+    assert commands_in(shown) == """serve setup console status backup restore verify project key limit pipeline
+        query analyze import rejected person append replay follow put artifact""".split()
+    assert len(shown.splitlines()) <= 40 and "`tallyman help all`" in shown
+    assert on_a_terminal("help") == shown
+
+
+def test_help_all_has_one_line_for_each_top_level_command_on_a_terminal():
+    shown = on_a_terminal("help", "all")
     names_and_headings = re.compile(r"^  [a-z-]+|^[A-Z].*:$", re.M).findall
     assert names_and_headings(shown) == list(dict.fromkeys(names_and_headings(help_of(""))))
-    assert max(map(len, shown.splitlines())) <= 80
+    assert re.findall(r"^  (\S+) .*\(started by serve\)$", shown, re.M) == ["deliver", "relay"]
+    assert run("help", "all").stdout.decode() == help_of("")
+
+
+def test_every_setting_is_listed_once_and_the_common_ones_come_first():
+    groups = options_by_heading(help_of("serve"))
+    assert list(groups)[:2] == ["", "Common"]
+    assert groups["Common"][:2] == ["--data", "--listen"] and "--no-engine" in groups["Embedded engine"]
+    listed = [flag for heading in groups if heading for flag in groups[heading] if not flag.startswith("--no-")]
+    settings = json.loads(run("serve", "--print-config").stdout)
+    assert sorted(listed) == sorted("--" + name.replace("_", "-") for name in settings)
+
+
+@pytest.mark.parametrize("command", ["project create", "project set"])
+def test_a_projects_options_for_files_come_last(command):
+    general, files = options_by_heading(help_of(command)).values()
+    assert {"--name", "--cookieless", "--data"} <= set(general)
+    assert {"--metadata", "--artifacts", "--directory", "--no-require-key"} <= set(files)
 
 
 def test_engine_help_applies_to_any_clickhouse():
