@@ -16,6 +16,7 @@
 #include "events/reconcile/reconcile.h"
 #include "events/shards/shard_job.h"
 #include "events/table/query_table.h"
+#include "os/os.h"
 #include "pipeline/watch.h"
 
 #define SECOND      UINT64_C(1000)
@@ -121,18 +122,20 @@ static uint64_t run_step(struct worker *worker, void *ctx)
     const struct job_kind *kind = &kinds[id];
     struct job *job = &runner->job;
     struct err e = {0};
+    uint64_t began_ns = os_clock_mono_ns();
 
     job_note_begun(id);
     job->worker = worker;
     job->db = store_reader_db(worker_reader(worker));
     job->next_ms = NOT_SET;
     job->waiting[0] = '\0';
+    job->done_ns = 0;
     runner->script.cancel = worker_cancel(worker);
     runner->script.use = kind->use;
     int r = kind->step(job, &e);
     uint64_t next_ms = conclude(kind, job, r, &e);
     script_reset(&runner->script, (kind->flags & JOB_CONNECTED) != 0);
-    job_note_finished(id, r == 0, job->waiting);
+    job_note_finished(id, MIN(began_ns, job_done_ns(job, r)), job->waiting);
     return next_ms;
 }
 

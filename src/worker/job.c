@@ -16,6 +16,14 @@ int job_waits(struct job *job, uint64_t next_ms, const char *what)
     return JOB_AGAIN;
 }
 
+uint64_t job_done_ns(const struct job *job, int result)
+{
+    if (result == 0) {
+        return UINT64_MAX;
+    }
+    return result == JOB_AGAIN ? job->done_ns : 0;
+}
+
 void job_wake(enum job_id id)
 {
     mutex_lock(&lock);
@@ -61,11 +69,11 @@ void job_note_begun(enum job_id id)
     mutex_unlock(&lock);
 }
 
-void job_note_finished(enum job_id id, bool idle, const char *waiting)
+void job_note_finished(enum job_id id, uint64_t done_ns, const char *waiting)
 {
     mutex_lock(&lock);
     statuses[id].finished++;
-    statuses[id].idle = idle;
+    statuses[id].done_ns = done_ns;
     (void)snprintf(statuses[id].waiting, sizeof statuses[id].waiting, "%s", waiting);
     mutex_unlock(&lock);
 }

@@ -31,7 +31,7 @@ enum job_id {
 
 enum job_flag {
     JOB_SENDS = 1 << 0,     /* writes projects' data, so a project's deletion waits for its step */
-    JOB_AWAITED = 1 << 1,   /* `tallyman wait` needs a step that leaves no work */
+    JOB_AWAITED = 1 << 1,   /* `tallyman wait` needs it to finish the work that it had */
     JOB_ON_DEMAND = 1 << 2, /* works for requests, so jobs_wake includes it */
     JOB_CONNECTED = 1 << 3, /* keeps its connection to ClickHouse between steps */
     JOB_URGENT = 1 << 4     /* its commits go ahead of background work */
@@ -58,8 +58,8 @@ struct job_status {
     const char *name; /* NULL: this server does not run the job */
     unsigned flags;
     uint64_t begun, finished;         /* steps */
-    bool idle;                        /* the last one left no work */
-    char waiting[WORKER_ERROR_BYTES]; /* what that work waits for, or "" */
+    uint64_t done_ns;                 /* the last one left no work from before this time, or 0 */
+    char waiting[WORKER_ERROR_BYTES]; /* what the remaining work waits for, or "" */
     char error[WORKER_ERROR_BYTES];   /* until a step succeeds */
 };
 
@@ -80,6 +80,7 @@ struct job {
      * after the job's interval. After an error, next_ms can only shorten the backoff. */
     uint64_t next_ms;
     char waiting[WORKER_ERROR_BYTES];
+    uint64_t done_ns; /* with JOB_AGAIN: all remaining work arose after this monotonic time */
 };
 
 /* A step returns 0 if no work is left, one of these, or an error, which the status shows. */
@@ -89,6 +90,8 @@ typedef int job_step_fn(struct job *job, struct err *e);
 
 /* Records what the remaining work waits for. Returns JOB_AGAIN. */
 int job_waits(struct job *job, uint64_t next_ms, const char *what);
+/* The time before which a step with this result has left no work. UINT64_MAX if it left none. */
+uint64_t job_done_ns(const struct job *job, int result);
 
 /* ---- any thread; a job that is not running is ignored ---- */
 
@@ -102,6 +105,6 @@ struct job_status job_status(enum job_id id);
 /* A NULL worker ends the registration. */
 void job_register(enum job_id id, struct worker *worker, const char *name, unsigned flags);
 void job_note_begun(enum job_id id);
-void job_note_finished(enum job_id id, bool idle, const char *waiting);
+void job_note_finished(enum job_id id, uint64_t done_ns, const char *waiting);
 
 #endif

@@ -1,7 +1,7 @@
 /* Waits until everything that was accepted before the request is applied in ClickHouse.
  *
  * Stored work is waited for up to a mark, so later work cannot prolong the wait. After that, each
- * awaited job must run one step that leaves no work. A thread polls for a short while at a time; in
+ * awaited job must finish the work that it had then. A thread polls for a short while at a time; in
  * between, the event loop hurries the sink and notices a client that has left. */
 #include <stdio.h>
 #include <sys/param.h>
@@ -67,7 +67,7 @@ struct wait {
     struct sink_status sink;
     bool marked, ready, drained, done, expired, blocked, lost;
     int64_t marks[BACKLOGS], counts[BACKLOGS];
-    uint64_t begun[JOB_COUNT];       /* steps, when the backlogs were drained */
+    uint64_t drained_ns;             /* when the backlogs were drained */
     unsigned rollbacks;              /* reconcile_rollbacks at that time */
     char engine[WORKER_ERROR_BYTES]; /* why it is not ready */
     char loss[LOSS_DETAIL_BYTES];
@@ -133,9 +133,9 @@ static void probe_engine(struct call *call)
     script_end(&s);
 }
 
-static bool is_awaited(const struct wait *w, enum job_id id, const struct job_status *job)
+static bool is_awaited(const struct wait *w, const struct job_status *job)
 {
-    return (job->flags & JOB_AWAITED) != 0 && (job->finished <= w->begun[id] || !job->idle);
+    return (job->flags & JOB_AWAITED) != 0 && job->done_ns < w->drained_ns;
 }
 
 static int check(struct call *call, struct sqlite3 *db, struct err *e)
@@ -150,16 +150,16 @@ static int check(struct call *call, struct sqlite3 *db, struct err *e)
     if (!w->drained) {
         w->rollbacks = reconcile_rollbacks;
         reconcile_soon(RECONCILE_CHANGES);
+        w->drained_ns = os_clock_mono_ns();
     }
     w->done = true;
     for (enum job_id id = 0; id < JOB_COUNT; id++) {
         struct job_status job = job_status(id);
 
         if (!w->drained && (job.flags & JOB_AWAITED) != 0) {
-            w->begun[id] = job.begun;
             job_wake(id);
         }
-        w->done = w->done && !is_awaited(w, id, &job);
+        w->done = w->done && !is_awaited(w, &job);
     }
     /* Jobs that had their step before the check found a rollback may have work again. */
     w->drained = !w->done || w->rollbacks == reconcile_rollbacks;
@@ -304,7 +304,7 @@ static int describe_failure(struct call *call, struct err *e)
     for (enum job_id id = 0; w->drained && !w->done && id < JOB_COUNT; id++) {
         const struct job_status job = job_status(id);
 
-        if (!named[id] && is_awaited(w, id, &job)) {
+        if (!named[id] && is_awaited(w, &job)) {
             put_item(call, job.name, 0, reason_of(&job));
         }
     }

@@ -91,11 +91,15 @@ struct session_work {
     atomic_uint clearings, repairs[REPAIR_COUNTERS];
     atomic_uint clearings_in_progress;
     bool in_round, has_project;
+    bool repaired;                      /* the round has repaired its present project */
     bool check_again, needs_checksum;   /* the last comparison may have left out projects */
     char project[PROJECT_NAME_MAX + 1]; /* the round has come this far */
     uint64_t rows_seen, next_round_ns;  /* of events_v2 when it began */
     uint64_t round_block;               /* signs.last_block when it began */
     _Atomic uint64_t done_block;        /* the same for the last complete round */
+    uint64_t round_ms;                  /* when it began, by the clock of received_at */
+    /* When it and the last complete one began, by the monotonic clock. 0 after a clearing. */
+    _Atomic uint64_t round_ns, done_ns;
     uint64_t bytes_seen, next_look_ns, next_count_ns;
 };
 

@@ -167,8 +167,12 @@ static int maintain(struct job *job, const struct catalog *c)
     if (s->failed && t->replicated) { /* without system.mutations, reports must read the events */
         query_table_conclude_columns(s);
     }
-    if (duplicates_audit(job, c->now_ms) || (t->state == TABLE_READY && table_has_columns(t) &&
-                                             session_table_update(s, c->sessions_view))) {
+    if (duplicates_audit(job, c->now_ms)) {
+        return JOB_AGAIN;
+    }
+    if (t->state == TABLE_READY && table_has_columns(t) &&
+        session_table_update(s, c->sessions_view)) {
+        job->done_ns = columns_change ? 0 : t->sessions.done_ns;
         return JOB_AGAIN;
     }
     if (s->failed && !s->target->embedded) {
@@ -274,7 +278,7 @@ int query_table_step(struct job *job, struct err *e)
     struct script *s = job->clickhouse;
     int result = 0, failure = 0;
     bool at_once = false;
-    uint64_t unset_ms = job->next_ms, next_ms = unset_ms;
+    uint64_t unset_ms = job->next_ms, next_ms = unset_ms, done_ns = UINT64_MAX;
 
     FOR_EACH_SHARD (s, s->hold == HOLD_NONE) {
         struct err cause = {0};
@@ -286,6 +290,7 @@ int query_table_step(struct job *job, struct err *e)
         do {
             s->timeout_ms = 0;
             job->next_ms = unset_ms;
+            job->done_ns = 0;
             r = step_shard(job, &cause);
             more = r == JOB_AGAIN && job->next_ms == unset_ms && !s->failed;
         } while (more && os_clock_mono_ns() < until_ns);
@@ -296,7 +301,9 @@ int query_table_step(struct job *job, struct err *e)
         result = MAX(result, r);
         at_once = at_once || more;
         next_ms = MIN(next_ms, job->next_ms);
+        done_ns = MIN(done_ns, job_done_ns(job, r));
     }
+    job->done_ns = s->hold == HOLD_NONE ? done_ns : 0;
     job->next_ms = at_once && s->hold == HOLD_NONE ? 0 : next_ms;
     return failure != 0 ? failure : result;
 }

@@ -183,31 +183,33 @@ static void begin(struct build *b, const char *project, const struct buf *unwant
     number_text(b->version, MAX(now_ms, strtoll(b->plan.last_version, NULL, 10) + 1));
 }
 
-/* True if it has changed something. */
-static bool update_project(struct script *s, const char *project, const struct buf *unwanted,
-                           bool extend)
+enum update { UNCHANGED, CLEARED, REPAIRED, EXTENDED, EXTENDED_PAST_ROUND };
+
+static enum update update_project(struct script *s, const char *project, const struct buf *unwanted,
+                                  bool extend)
 {
     struct build b = {.s = s};
 
     begin(&b, project, unwanted);
     uint64_t until_ms = strtoull(b.plan.until, NULL, 10);
-    bool changed = !s->failed;
-    if (changed && !b.plan.intact) {
+    enum update update = UNCHANGED;
+    if (!s->failed && !b.plan.intact) {
         log_line(LOG_WARN, "query-table",
                  "the session table has lost rows or is from another version or a later time, "
                  "and is rebuilt");
         session_table_clear(s);
-    } else if (changed && b.plan.needs_repair) {
+        update = CLEARED;
+    } else if (!s->failed && b.plan.needs_repair) {
         repair(&b, project);
+        update = REPAIRED;
     } else if (extend && store_stretch(&b, "received_at <= now64(3)", &until_ms, rows_min(),
                                        rows_min() == 1 ? "0" : QUIET_MS)) {
         number_text(b.plan.until, (int64_t)until_ms);
         save_state(&b, "0");
-    } else {
-        changed = false;
+        update = until_ms > table_of(s)->sessions.round_ms ? EXTENDED_PAST_ROUND : EXTENDED;
     }
     buf_free(&b.plan.project);
-    return changed && !s->failed;
+    return s->failed ? UNCHANGED : update;
 }
 
 /* Advances `project` to the first result of `sql`. False at the end. */
@@ -248,6 +250,8 @@ void session_table_clear(struct script *s)
     t->sessions.clearings++;
     t->events.changed = true;
     t->sessions.done_block = 0;
+    t->sessions.round_ns = 0;
+    t->sessions.done_ns = 0;
     if (find_table(s)) {
         drop_repair_table(&(struct build){.s = s});
         script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
@@ -311,6 +315,27 @@ static bool round_is_due(const struct query_table *t)
            (difference >= ROUND_ROWS && os_clock_mono_ns() >= w->next_round_ns);
 }
 
+/* A round is for what was there when it began, so that it ends under any traffic. A project that
+ * has later events or changes gets its next turn in another round, which follows at once. True if
+ * something was changed. */
+static bool continue_project(struct script *s)
+{
+    struct query_table *t = table_of(s);
+    struct session_work *w = &t->sessions;
+    enum update update =
+        update_project(s, w->project, NULL, hold_of(s->target, USE_SPACE) == HOLD_NONE);
+
+    if (update == UNCHANGED) {
+        w->has_project = false;
+        w->rows_seen = 0; /* its last events may not have settled yet */
+    } else if (update == EXTENDED_PAST_ROUND || (update == REPAIRED && w->repaired)) {
+        w->has_project = false;
+        t->events.changed = true;
+    }
+    w->repaired = w->repaired || update == REPAIRED;
+    return update != UNCHANGED;
+}
+
 bool session_table_update(struct script *s, bool has_view)
 {
     struct query_table *t = table_of(s);
@@ -337,6 +362,8 @@ bool session_table_update(struct script *s, bool has_view)
         w->project[0] = '\0';
         w->rows_seen = t->signs.rows;
         w->round_block = t->signs.last_block;
+        w->round_ms = os_clock_real_ms();
+        w->round_ns = os_clock_mono_ns();
     }
     while (w->in_round && !s->failed) {
         uint64_t start_ns = os_clock_mono_ns();
@@ -344,15 +371,13 @@ bool session_table_update(struct script *s, bool has_view)
         if (!w->has_project) {
             w->in_round = w->has_project = next_project(s, "{{next project}}", NULL, w->project);
             w->next_round_ns = start_ns + (os_clock_mono_ns() - start_ns) * ROUND_REST;
-        } else if (update_project(s, w->project, NULL,
-                                  hold_of(s->target, USE_SPACE) == HOLD_NONE)) {
+            w->repaired = false;
+        } else if (continue_project(s)) {
             return true;
-        } else {
-            w->has_project = false;
-            w->rows_seen = 0; /* its last events may not have settled yet */
         }
     }
     w->in_round = false;
+    w->done_ns = s->failed ? 0 : w->round_ns;
     if (s->failed) {
         t->events.changed = true;
     } else if (!t->events.changed) {
