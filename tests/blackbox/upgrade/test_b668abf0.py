@@ -1,6 +1,7 @@
-"""The current build opens and restores the data of release b668abf0 (0.8.0), and keeps what its commands print.
+"""The current build opens and restores the data of releases b668abf0 (0.8.0) and 51007e52 (0.9.0), which have the same
+stored formats, and keeps what their commands print.
 
-make_b668abf0.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
+Each make_REVISION.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
 import json
 import shutil
@@ -17,26 +18,35 @@ from world_70b9c61e import Site
 from world_b668abf0 import PROXIES, append_orders, run_setup
 from world_bbfbfa79 import bucket_options
 
-RELEASED = support.recording("b668abf0")
 proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
 
 
+@pytest.fixture(params=["51007e52", "b668abf0"])
+def release(request):
+    return request.param
+
+
 @pytest.fixture
-def upgraded(workdir, proxy, request):
-    yield from support.released_server("b668abf0", workdir, request.param, proxy.flags)
+def released(release):
+    return support.recording(release)
+
+
+@pytest.fixture
+def upgraded(release, workdir, proxy, request):
+    yield from support.released_server(release, workdir, request.param, proxy.flags)
 
 
 @pytest.mark.costly
 @both_copies
-def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded):
-    site = open_whole(upgraded, Site, RELEASED)
+def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded, released):
+    site = open_whole(upgraded, Site, released)
     if not upgraded.is_restored:
-        check_interface(upgraded, RELEASED, later_scopes=())
+        check_interface(upgraded, released, later_scopes=())
         shutil.rmtree(upgraded.data / "offsite/copy")  # it keeps erased data until the next backup to the bucket
-    check_work_finishes(site, RELEASED)
+    check_work_finishes(site, released)
     if not upgraded.is_restored:  # a restored directory has made no backup to the bucket
-        check_status_fields(site, RELEASED)
-    check_the_deleted_file_stays_deleted(upgraded, RELEASED)
+        check_status_fields(site, released)
+    check_the_deleted_file_stays_deleted(upgraded, released)
     check_history_continues(upgraded)
     upgraded.cli("backup", "backup", check=0)
     upgraded.cli("verify", "--chain", check=0)
@@ -44,7 +54,7 @@ def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgra
 
 @pytest.mark.costly
 @pytest.mark.parametrize("upgraded", ["data"], indirect=True)
-def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, minio, proxy, workdir):
+def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, released, minio, proxy, workdir):
     bucket = minio.bucket("backups")  # the data directory knows its bucket by name
     support.load_bucket(bucket, workdir)
     options = bucket_options(minio, bucket, workdir)
@@ -56,7 +66,7 @@ def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, minio, p
         restored = support.FixtureServer(workdir, f"restored-{number}", proxy.flags)
         restored.cli("restore", *options, "--number", number, "--verify", check=0)
         try:
-            check_work_finishes(open_whole(restored, Site, RELEASED), RELEASED)
+            check_work_finishes(open_whole(restored, Site, released), released)
             check_history_continues(restored)
         finally:
             restored.stop()
@@ -64,9 +74,9 @@ def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, minio, p
 
 @pytest.mark.integration
 @both_copies
-def test_a_webhook_stays_limited_to_its_sources(upgraded, proxy):
+def test_a_webhook_stays_limited_to_its_sources(upgraded, released, proxy):
     upgraded.args += ["--no-engine"]
-    hook = StoredHook(Site(upgraded.start(), RELEASED), RELEASED["limited_webhook"])
+    hook = StoredHook(Site(upgraded.start(), released), released["limited_webhook"])
     upgraded.cli("sinks", "resume", check=0)
     assert hook.do("resume", reviewed=True)["sources"] == ["invoices", "payments"]
     append_orders(upgraded, "later")
@@ -80,11 +90,11 @@ def test_a_webhook_stays_limited_to_its_sources(upgraded, proxy):
 
 
 @pytest.mark.parametrize("name", PROXIES)
-def test_setup_replaces_the_released_site(workdir, name):
-    released = RELEASED["setup"][name]
-    for file, text in released.items():
+def test_setup_replaces_the_released_site(workdir, release, released, name):
+    files = released["setup"][name]
+    for file, text in files.items():
         (workdir / file).write_text(text)
     updated = run_setup(workdir, name)
     (workdir / "site").unlink()
-    assert updated == run_setup(workdir, name) and updated["tallyman.json"] == released["tallyman.json"]
-    assert "400ms" in updated["site"] and "400ms" not in released["site"]
+    assert updated == run_setup(workdir, name) and updated["tallyman.json"] == files["tallyman.json"]
+    assert "400ms" in updated["site"] and ("400ms" in files["site"]) == (release == "51007e52")

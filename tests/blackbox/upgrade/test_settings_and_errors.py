@@ -8,7 +8,8 @@ import upgrade_support as support
 from conftest import ROOT
 from upgrade_support import assert_contains
 
-RELEASES = ["9e08048", "20aeac3", "bbfbfa79", "edfd2b29", "17d18e1b", "70b9c61e", "c713889b", "a29c86f3", "b668abf0"]
+RELEASES = ["9e08048", "20aeac3", "bbfbfa79", "edfd2b29", "17d18e1b", "70b9c61e", "c713889b", "a29c86f3", "b668abf0",
+            "51007e52"]
 
 
 @pytest.fixture(params=RELEASES)
