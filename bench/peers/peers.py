@@ -308,6 +308,12 @@ log_min_messages = error
 """
 
 
+def postgres_bins(root="/usr/lib/postgresql"):
+    """The folders of the installed servers, the newest last."""
+    return sorted((program.parent for program in pathlib.Path(root).glob("*/bin/postgres")),
+                  key=lambda folder: [int(part) for part in folder.parent.name.split(".")])
+
+
 class Postgres(Peer):
     """One cluster for the whole run; every load starts with new tables and a checkpoint."""
 
@@ -315,7 +321,7 @@ class Postgres(Peer):
 
     def __init__(self, settings):
         super().__init__(settings)
-        versions = sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
+        versions = postgres_bins()
         if not versions:
             raise BenchError("PostgreSQL is not installed")
         self.bin = versions[-1]
@@ -425,10 +431,10 @@ def versions():
             return done.stdout.strip()
         except OSError:
             return None
-    postgres = sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin/postgres"))
+    postgres = postgres_bins()
     return {"kernel": " ".join(os.uname()[i] for i in (0, 2, 4)),
             "redis": ask("redis-server", "--version"),
-            "postgres": ask(str(postgres[-1]), "--version") if postgres else None,
+            "postgres": ask(str(postgres[-1] / "postgres"), "--version") if postgres else None,
             "cpu": processor(),
             "cores": os.cpu_count()}
 
