@@ -616,6 +616,7 @@ int manage_query_submit(struct call *call, const struct query_request *request, 
                                .identity = identity,
                                .format = request->format,
                                .report = request->report,
+                               .plan = request->plan,
                                .raw_format = request->raw_format,
                                .encode = request->encode,
                                .encode_ctx = request->encode_ctx};

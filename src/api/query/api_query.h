@@ -44,24 +44,34 @@ struct query_report {
     int64_t since_s, until_s;               /* they enclose the times that it reads */
     unsigned cost;                          /* of reading an event, in those of a trend */
     char zone[PROJECT_ZONE_MAX + 1];
-    bool uses_system_zone; /* instead of ClickHouse's built-in rules for that zone */
     bool exact;
-    bool is_small;    /* the project has few events in the session table */
-    bool parses_json; /* events_v2 has no property columns */
-    bool uses_view;   /* of {{event parts}}, which is quicker to plan below a long statement */
     bool joins_parts; /* on_events reads `parts` too */
-    bool on_shards;   /* which must select a sample themselves, or they would send all parts */
-    unsigned share;   /* the result: one in this many persons was counted */
+};
+
+enum report_source { FROM_EVENTS, FROM_PARTS };
+
+/* How a report is run. Once it has ended, this is the plan that gave its result. */
+struct report_plan {
+    enum report_source source;
+    unsigned share;        /* one in this many persons is counted */
+    bool is_reduced;       /* to a smaller sample, after a limit was met */
+    bool uses_system_zone; /* instead of ClickHouse's built-in rules for the report's zone */
+    bool is_small;         /* the project has few events in the session table */
+    bool parses_json;      /* events_v2 has no property columns */
+    bool uses_view;        /* of {{event parts}}, which is quicker to plan below a long statement */
+    bool on_shards;        /* which must select a sample themselves, or they would send all parts */
 };
 struct session_source;
 /* Appends the whole statement: on the source, or on the events if that is NULL. */
 void query_report_put(struct buf *sql, const struct query_report *report,
-                      const struct session_source *source);
+                      const struct report_plan *plan, const struct session_source *source);
 
 struct query_request {
     struct slice sql;
-    struct query_report *report; /* if set, it must stay valid until the call ends */
-    struct slice parameters;     /* param_NAME=VALUE pairs and session_timezone, as in a URL */
+    /* A report sets both, and they must stay valid until the call ends. */
+    const struct query_report *report;
+    struct report_plan *plan;
+    struct slice parameters; /* param_NAME=VALUE pairs and session_timezone, as in a URL */
     enum manage_query_format format;
     const struct input *max_age; /* of a report; if it is given, a viewer shares the response */
     /* If set, ClickHouse's name of a format to use instead. The result is not examined, and encode
@@ -109,7 +119,8 @@ struct manage_query {
     const char *raw_format; /* these three as in query_request */
     int (*encode)(void *ctx, uint64_t rows, struct buf *body, struct err *e);
     void *encode_ctx;
-    struct query_report *report;
+    const struct query_report *report;
+    struct report_plan *plan;
     struct buf sql, parameters;
     struct manage_delivery delivery;
     struct buf body;    /* of the engine's answer */
@@ -150,6 +161,13 @@ void manage_flush_events(struct manage *m, int64_t project);
 void manage_query_run(struct manage_query *q);
 /* Its part that chooses between the session table and the events, and a sample of persons. */
 void manage_query_choose(struct manage_query *q);
+void manage_query_run_report(struct manage_query *q);
+/* NULL if there is no ClickHouse. */
+struct query_table *manage_query_table(const struct manage_query *q);
+/* Runs `sql`, which reads the session table, in place of q->sql, and frees it. */
+void manage_query_run_on_parts(struct manage_query *q, struct buf *sql);
+/* Whether the outcome of such a run is the one to report. */
+bool manage_query_stands(const struct manage_query *q, const struct session_source *source);
 /* Runs q->sql, and replaces any earlier outcome. */
 void manage_query_execute(struct manage_query *q);
 /* Its part for an external ClickHouse. `format` is ClickHouse's name. */

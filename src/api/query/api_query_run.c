@@ -206,7 +206,7 @@ static void add_hint(struct buf *message, bool embedded)
 
 static bool lacks_columns(const struct manage_query *q)
 {
-    return q->report != NULL && q->report->parses_json && !q->viewer;
+    return q->plan != NULL && q->plan->parses_json && !q->viewer;
 }
 
 void manage_query_refused(struct manage_query *q, unsigned status, int number, struct slice text)
@@ -483,7 +483,7 @@ uint64_t manage_query_time_ms(const struct manage_query *q)
     const struct manage_query_options *limits = &q->m->query;
 
     /* On an external server, the reader's profile has the limit. */
-    if (q->report == NULL || q->report->share <= 1 || limits->engine_socket == NULL) {
+    if (q->plan == NULL || q->plan->share <= 1 || limits->engine_socket == NULL) {
         return limits->time_ms;
     }
     return MIN(limits->time_ms * SAMPLE_TIME, TIME_MS_MAX);
@@ -541,12 +541,12 @@ static uint64_t spill_bytes_max(void)
     return 1 + (share < SPILL_BYTES_MAX ? share : SPILL_BYTES_MAX);
 }
 
-static struct slice kind_of_report(const struct query_report *report)
+static struct slice kind_of_report(const struct report_plan *plan)
 {
-    if (report == NULL) {
+    if (plan == NULL) {
         return SLICE("0");
     }
-    return report->is_small ? SLICE("small") : SLICE("1");
+    return plan->is_small ? SLICE("small") : SLICE("1");
 }
 
 static void ask(struct manage_query *q, struct net *net)
@@ -559,7 +559,7 @@ static void ask(struct manage_query *q, struct net *net)
         {ENGINE_ROWS_HEADER, limit_text(&text[1], limits->rows_max)},
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
         {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
-        {ENGINE_REPORT_HEADER, kind_of_report(q->report)},
+        {ENGINE_REPORT_HEADER, kind_of_report(q->plan)},
         {"Content-Type", SLICE("text/plain; charset=utf-8")}};
     struct net_answer answer = {0};
     struct buf settings = {0};

@@ -309,8 +309,10 @@ int analysis_run(struct call *call, struct err *e)
 {
     struct analysis *a = call->state;
     struct slice sql = a->report.on_events.len != 0 ? a->report.on_events : a->report.on_parts;
-    const struct query_request request = {
-        .sql = sql, .report = &a->report, .max_age = call_input(call, "max_age_seconds")};
+    const struct query_request request = {.sql = sql,
+                                          .report = &a->report,
+                                          .plan = &a->plan,
+                                          .max_age = call_input(call, "max_age_seconds")};
 
     return manage_query_submit(call, &request, e);
 }
@@ -351,13 +353,13 @@ void analysis_put_statement(struct call *call)
     char share[32];
 
     if (!caller_is_viewer(call->caller)) { /* it has the exclusions' profile values */
-        query_report_put(&sql, &a->report, NULL);
+        query_report_put(&sql, &a->report, &a->plan, NULL);
     }
     call->out->failed |= sql.failed;
     jw_text(call->out, "sql", buf_slice(&sql));
     buf_free(&sql);
     analysis_put_delivery(call);
-    (void)snprintf(share, sizeof share, "%.12g", 1.0 / a->report.share);
+    (void)snprintf(share, sizeof share, "%.12g", 1.0 / a->plan.share);
     jw_raw(call->out, "sample_share", slice_cstr(share));
     jw_array(call->out, "exclusions");
     for (size_t i = 0; i < EXCLUSION_COUNT; i++) {

@@ -52,6 +52,7 @@ extern const char *const analysis_intervals[], *const analysis_ranges[];
 /* The operation's state. */
 struct analysis {
     struct query_report report;
+    struct report_plan plan;
     bool excludes[EXCLUSION_COUNT];
     bool tests_profiles;
     struct operation listing; /* with list_persons, this replaces the call's operation */

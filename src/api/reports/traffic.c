@@ -254,7 +254,7 @@ static const char *hint_for(const struct call *call, struct slice current)
         !(is_filtered(call, "filters") || is_filtered(call, "person_filters"))) {
         return NULL;
     }
-    if (((const struct analysis *)call->state)->report.share > 1) {
+    if (((const struct analysis *)call->state)->plan.share > 1) {
         return "nobody in the sample of persons matches the filters; exact counts everyone";
     }
     return "nothing matches the filters in this period; values must be exactly as the report "

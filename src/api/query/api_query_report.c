@@ -1,0 +1,241 @@
+/* How a report runs: first_plan chooses a source and a sample, and next_plan what to try after a
+ * failure. The statement on the events gives the same result as that on the session table, and is
+ * run after any failure but a limit. */
+#include <stdio.h>
+
+#include "api/query/api_query.h"
+#include "base/log.h"
+#include "events/clickhouse/script.h"
+#include "events/engine/library.h"
+#include "events/schema/derived.h"
+#include "events/schema/property_schema.h"
+#include "events/table/sessions/session_table.h"
+#include "os/os.h"
+#include "os/tzdata.h"
+
+/* A report reads all persons up to this many events for each thread and millisecond of its time
+ * limit, and beyond that a sample with a quarter as many. A rare event is always counted. */
+#define EVENTS_PER_MS     2200u
+#define SAMPLE_MARGIN     4u
+#define RARE              8u
+#define RETRY_SHARE       8u      /* times smaller, if the limit is met after all */
+#define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
+#define SHARE_MAX         4096u
+
+#define MAY_BE_SAMPLED \
+    "(sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}"
+
+#define VIEW_RETRY_NS (600 * NS_PER_S)
+static _Atomic uint64_t view_retry_ns;
+
+void query_report_put(struct buf *sql, const struct query_report *report,
+                      const struct report_plan *plan, const struct session_source *source)
+{
+    bool sampled = plan->share > 1;
+    /* Without a condition of their own, the shards would send all parts to the first one. */
+    bool source_samples = sampled && plan->on_shards && source != NULL && source->reads_table;
+    bool on_events = source == NULL && report->on_events.len != 0;
+    struct slice kept =
+        source != NULL && source->stored != 0 ? report->kept_parts : report->kept_events;
+    struct buf columns = {0};
+    char share[16], period[128];
+    const struct sql_scope view = {
+        NULL,
+        SQL_VALUES({"event parts",
+                    .sql = "SELECT {{part columns}} FROM " PROPERTY_DATABASE "." EVENT_PARTS_VIEW}),
+        &derived_from_column_view};
+    const struct sql_scope *of_source = plan->uses_view ? &view : view.outer;
+    const struct sql_scope scope = {
+        NULL,
+        SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
+                   {"near the period", .sql = period},
+                   {"and is wanted", .sql = source_samples ? " AND " MAY_BE_SAMPLED : ""},
+                   {"source", .sql = source != NULL ? source->sql.ptr : "{{event parts}}"}),
+        source != NULL ? of_source : &derived_from_one_parse};
+
+    (void)snprintf(share, sizeof share, "%u", plan->share);
+    int n = snprintf(period, sizeof period, "began < toDateTime64(%lld, 6)",
+                     (long long)report->until_s);
+    if (report->since_s > SESSION_TIME_MIN) {
+        (void)snprintf(period + n, sizeof period - (size_t)n, " AND began >= toDateTime64(%lld, 6)",
+                       (long long)report->since_s);
+    }
+    sql_expand(sql, "{{person links}}\n", &scope);
+    buf_printf(sql, "'%s%s' AS zone, ", plan->uses_system_zone ? "file:" : "", report->zone);
+    buf_put_slice(sql, report->period);
+    if (!on_events || report->joins_parts) {
+        derived_put_columns(&columns, report->columns, kept);
+        buf_put_cstr(sql, kept.len != 0 ? "all_parts AS (" : "parts AS (");
+        if (sampled && !source_samples) {
+            sql_expand(sql, "SELECT * FROM ({{source}})\nWHERE " MAY_BE_SAMPLED, &scope);
+        } else {
+            sql_expand(sql, "{{source}}", &scope);
+        }
+        buf_put_cstr(sql, "),\n");
+        buf_put_slice(sql, kept);
+    }
+    /* A sample would scan the whole period at each further mention of its parts. */
+    unsigned variant = !plan->is_small && !sampled ? REPORT_MANY_PARTS : 0;
+    if (source != NULL && report->variants[variant].len != 0) {
+        buf_put_slice(sql,
+                      report->variants[variant | (source->views_have_ids ? REPORT_NO_PAUSES : 0)]);
+    } else {
+        buf_put_slice(sql, on_events ? report->on_events : report->on_parts);
+    }
+    buf_free(&columns);
+}
+
+/* An external server's views, or its readers' rights, can be those of an earlier release. Shards
+ * can also have the view from the time of one server, which lacks _shard_num. */
+static bool give_up_view(struct manage_query *q)
+{
+    bool unusable = q->clickhouse == CODE_UNKNOWN_TABLE || q->clickhouse == CODE_ACCESS_DENIED ||
+                    (q->clickhouse == CODE_UNKNOWN_IDENTIFIER && q->plan->on_shards);
+
+    if (!q->plan->uses_view || !unusable) {
+        return false;
+    }
+    log_line(LOG_WARN, "query",
+             "reports are slower, because they cannot read " EVENT_PARTS_VIEW " (code %d)",
+             q->clickhouse);
+    q->plan->uses_view = false;
+    view_retry_ns = os_clock_mono_ns() + VIEW_RETRY_NS;
+    return true;
+}
+
+static unsigned choose_share(const struct session_source *source, uint64_t events_max)
+{
+    unsigned share = 1;
+
+    if (source->events > events_max && source->matching > events_max / RARE) {
+        while (share < SHARE_MAX && source->events / share > events_max / SAMPLE_MARGIN) {
+            share *= 2;
+        }
+    }
+    return share;
+}
+
+/* Without a code from ClickHouse, the server's own deadline has passed. */
+static bool was_too_large(const struct manage_query *q)
+{
+    bool slow = q->clickhouse == CODE_TIMEOUT || q->timed_out;
+    bool had_longer = manage_query_time_ms(q) > q->m->query.time_ms;
+
+    return q->code == ERR_QUERY_LIMIT &&
+           (q->clickhouse == CODE_MEMORY_LIMIT || (slow && !had_longer));
+}
+
+/* The embedded engine reads the system's file for the name file:ZONE. An external server has other
+ * files, and newer versions refuse that form. */
+static bool system_has_newer_zone(const struct manage_query *q)
+{
+    if (q->m->query.engine_socket == NULL || strcmp(q->report->zone, "UTC") == 0) {
+        return false;
+    }
+    struct tzdata_version installed = tzdata_read_version();
+    return strcmp(installed.text, LIBRARY_TZDATA_VERSION) > 0 && tzdata_has_zone(q->report->zone);
+}
+
+static enum report_source choose_source(const struct query_report *report, bool uses_view,
+                                        const struct session_source *source)
+{
+    bool has_parts = source->sql.len != 0 && report->on_parts.len != 0;
+    bool parts_help = source->stored != 0 || report->on_events.len == 0 || uses_view;
+
+    return has_parts && parts_help ? FROM_PARTS : FROM_EVENTS;
+}
+
+/* What a report has read in order to plan. */
+struct sources {
+    struct buf matches; /* parts.period points to it */
+    struct session_source parts;
+};
+
+static struct report_plan first_plan(const struct manage_query *q, struct sources *sources)
+{
+    const struct query_report *report = q->report;
+    struct session_source *parts = &sources->parts;
+
+    buf_put_slice(&sources->matches, report->matches);
+    const struct session_period period = {
+        .project = q->project,
+        .since_s = report->since_s,
+        .until_s = report->until_s,
+        .matches = report->exact || sources->matches.len == 0 ? NULL : &sources->matches,
+        .checks_views = report->variants[0].len != 0,
+        .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
+    session_table_read(manage_query_table(q), &period, &q->m->cancel, parts);
+    bool uses_view = os_clock_mono_ns() >= view_retry_ns;
+    return (struct report_plan){.source = choose_source(report, uses_view, parts),
+                                .share = choose_share(parts, period.events_max * parts->threads),
+                                .uses_system_zone = system_has_newer_zone(q),
+                                .is_small = parts->stored < SAMPLE_EVENTS_MIN,
+                                .parses_json = parts->sql.len == 0,
+                                .uses_view = uses_view,
+                                .on_shards = spans_shards(q->m->clickhouse)};
+}
+
+static void run_plan(struct manage_query *q, const struct sources *sources)
+{
+    struct buf sql = {0};
+
+    if (q->plan->source == FROM_PARTS) {
+        query_report_put(&sql, q->report, q->plan, &sources->parts);
+        manage_query_run_on_parts(q, &sql);
+    } else {
+        buf_free(&q->sql);
+        query_report_put(&q->sql, q->report, q->plan, NULL);
+        manage_query_execute(q);
+    }
+}
+
+/* After a run on the parts: tries them without the view, then as they are now, then the events. */
+static bool next_source(struct manage_query *q, struct session_source *parts)
+{
+    bool stands = manage_query_stands(q, parts);
+
+    if (!stands && (give_up_view(q) || session_table_read_again(manage_query_table(q), parts))) {
+        return true;
+    }
+    if (q->code == 0 || manage_query_lacks_grant(q)) {
+        query_table_note_reader(manage_query_table(q), "readers of reports", q->code != 0);
+    }
+    if (stands) {
+        return false;
+    }
+    if (q->clickhouse != 0 && q->clickhouse != CODE_ACCESS_DENIED) {
+        log_line(LOG_WARN, "query", "a report failed on the session table with code %d",
+                 q->clickhouse);
+    }
+    q->plan->source = FROM_EVENTS;
+    return true;
+}
+
+/* Changes q->plan after a run. False if that run's outcome is the one to report. */
+static bool next_plan(struct manage_query *q, struct sources *sources)
+{
+    struct report_plan *plan = q->plan;
+
+    if (plan->source == FROM_PARTS && next_source(q, &sources->parts)) {
+        return true;
+    }
+    if (plan->is_reduced || plan->is_small || q->report->exact || !was_too_large(q)) {
+        return false;
+    }
+    plan->is_reduced = true;
+    plan->share *= RETRY_SHARE;
+    plan->source = choose_source(q->report, plan->uses_view, &sources->parts);
+    return true;
+}
+
+void manage_query_run_report(struct manage_query *q)
+{
+    struct sources sources = {0};
+
+    *q->plan = first_plan(q, &sources);
+    do {
+        run_plan(q, &sources);
+    } while (next_plan(q, &sources));
+    buf_free(&sources.matches);
+    buf_free(&sources.parts.sql);
+}
