@@ -115,6 +115,11 @@ static bool put_named_table(struct buf *csv, const struct field *tables, struct 
     }
     buf_put_cstr(csv, has_periods ? "totals" : "");
     for (const struct field *f = tables; f->members != NULL; f++) {
+        struct slice table;
+
+        if (has_periods && !json_member(body, slice_cstr(f->name), &table)) {
+            continue; /* the request's `lists` left it out */
+        }
         if (strcmp(f->name, name) == 0) {
             buf_clear(csv);
             put_table(csv, f, body);

@@ -88,7 +88,7 @@ void report_print_warnings(struct slice body, struct slice cut_lists)
     double share = number_or(body, "sample_share", 1),
            persons = number_or(body, "persons_total", 0);
     unsigned listed = count_values(body, "persons", "distinct_id");
-    struct slice hint, rows;
+    struct slice hint, rows, as_of;
 
     if (find(body, "hint", JSON_STRING, &hint) && json_string_raw(hint, &hint)) {
         output_error("analyze", "%.*s", (int)hint.len, hint.ptr);
@@ -102,6 +102,10 @@ void report_print_warnings(struct slice body, struct slice cut_lists)
                      listed, persons);
     }
     warn_of_exclusions(body);
+    if (find(body, "as_of", JSON_STRING, &as_of) && json_string_raw(as_of, &as_of)) {
+        output_error("analyze", "the figures are approximate, as of %.*s", (int)as_of.len,
+                     as_of.ptr);
+    }
     if (share < 1 && find(body, "persons", JSON_ARRAY, &rows)) {
         output_error("analyze",
                      "this list is a sample of %.3g%% of about %.0f persons; --exact lists from "

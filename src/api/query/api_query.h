@@ -54,6 +54,7 @@ enum report_source { FROM_EVENTS, FROM_PARTS };
 struct report_plan {
     enum report_source source;
     unsigned share;        /* one in this many persons is counted */
+    int64_t as_of_ms;      /* if the result is approximate: the Unix time up to which it counts */
     bool is_reduced;       /* to a smaller sample, after a limit was met */
     bool uses_system_zone; /* instead of ClickHouse's built-in rules for the report's zone */
     bool is_small;         /* the project has few events in the session table */

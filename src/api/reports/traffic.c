@@ -1,5 +1,5 @@
 /* The traffic report. traffic.sql has its statement. */
-#include "api/reports/analysis.h"
+#include "api/reports/traffic.h"
 
 #include "events/schema/derived.h"
 
@@ -13,8 +13,6 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
 #define PART_COLUMNS                                                                            \
     "sender, session_key, timed, viewed, by_person, site, device_type, origins, began, ended, " \
     "first_id, last_id, part_size, names, pages, offsets, first_page, last_page"
-
-enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, CONDITION_COUNT };
 
 /* X(list, its filter, the SQL that the filter tests, where, the fields of a row, help). Lists are
  * added at the end. */
@@ -38,21 +36,53 @@ enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, CONDITION_COUNT
     X("entry_pages", "entry_page", "entry_path", ON_ENDS, rated, "By each session's first view")  \
     X("exit_pages", "exit_page", "exit_path", ON_ENDS, entry, "By each session's last view")
 // clang-format on
+#define LIST_NAME(list, ...)                              list ", "
+#define LIST_ROW(list, ...)                               list,
 #define FILTER_NAME(list, filter, ...)                    filter ", "
 #define FILTER_ROW(list, filter, subject, condition, ...) {filter, subject, condition},
-#define SIZE_FIELD(list, ...)                             FIELD(INT, list, "Rows"),
+
+#define SIZE_FIELD(list, ...) FIELD(INT, list, "Rows", .optional = true),
 #define LIST_FIELD(list, filter, subject, condition, row, help) \
-    FIELD(OBJECTS, list, help, .members = (row)),
+    FIELD(OBJECTS, list, help, .members = (row), .optional = true),
 
 static const struct traffic_filter {
     const char *name, *subject;
     enum condition condition;
 } traffic_filters[] = {LISTS(FILTER_ROW){0}};
 
-struct conditions {
-    struct buf on[CONDITION_COUNT];
-    bool without_event;
-};
+static const char *const list_names[] = {LISTS(LIST_ROW) NULL};
+
+bool traffic_wants(const struct call *call, const char *list)
+{
+    const struct input *lists = call_input(call, "lists");
+    struct json_iter names = json_iter_array(lists->given ? lists->text : SLICE("[]"));
+
+    for (struct slice name; json_next_element(&names, &name);) {
+        if (json_string_raw(name, &name) && json_string_is(name, slice_cstr(list))) {
+            return true;
+        }
+    }
+    return !lists->given;
+}
+
+static int check_lists(const struct call *call, struct err *e)
+{
+    const struct input *lists = call_input(call, "lists");
+    struct json_iter names = json_iter_array(lists->given ? lists->text : SLICE("[]"));
+
+    for (struct slice name; json_next_element(&names, &name) && json_string_raw(name, &name);) {
+        const char *const *known = list_names;
+
+        while (*known != NULL && !json_string_is(name, slice_cstr(*known))) {
+            known++;
+        }
+        if (*known == NULL) {
+            return err_set(e, ERR_INVALID_REQUEST,
+                           "lists can have " LISTS(LIST_NAME) "and no other name");
+        }
+    }
+    return 0;
+}
 
 /* A referrer is a name from the list, or a host. A page is a group's name, or a path. */
 static int add_condition(struct call *call, struct conditions *c, const struct traffic_filter *t,
@@ -62,7 +92,7 @@ static int add_condition(struct call *call, struct conditions *c, const struct t
     bool is_page = t->condition == ON_PAGE || t->condition == ON_ENDS;
 
     buf_put_cstr(&subject, is_page ? "page_group(" : "");
-    sql_expand(&subject, t->subject, &derived_from_json);
+    sql_expand(&subject, t->subject, c->scope);
     buf_put_cstr(&subject, is_page ? ")" : "");
     buf_put_char(&subject, '\0');
     struct filter f = {.subject = subject.failed ? "" : subject.ptr,
@@ -84,7 +114,7 @@ static int add_condition(struct call *call, struct conditions *c, const struct t
     return r;
 }
 
-static int read_filters(struct call *call, struct conditions *c, struct err *e)
+int traffic_read_filters(struct call *call, struct conditions *c, struct err *e)
 {
     const struct input *filters = call_input(call, "filters");
     struct json_iter members = json_iter_object(filters->given ? filters->text : SLICE("{}"));
@@ -106,6 +136,55 @@ static int read_filters(struct call *call, struct conditions *c, struct err *e)
     return 0;
 }
 
+void traffic_free_conditions(struct conditions *c)
+{
+    for (size_t i = 0; i < CONDITION_COUNT; i++) {
+        buf_free(&c->on[i]);
+    }
+}
+
+static bool starts_a_month(const struct call *call)
+{
+    const struct input *from = call_input(call, "from");
+
+    return (from->given && slice_eq(slice_from(from->text, 7), SLICE("-01"))) ||
+           call_input(call, "range")->number > RANGE_YESTERDAY;
+}
+
+int traffic_write_periods(struct call *call, struct slice *out, struct err *e)
+{
+    return analysis_write(
+        call, traffic_sql, "{{periods}}",
+        SQL_VALUES({"from the first of a month", .sql = starts_a_month(call) ? "1" : "0"}), out, e);
+}
+
+/* What the statement computes for the request's lists. */
+struct selection {
+    struct buf lists; /* a condition, which is empty if the request has no `lists` */
+    bool origins, entries, exits, pages, events;
+};
+
+static struct selection select_lists(const struct call *call)
+{
+    struct selection s = {.entries = traffic_wants(call, "entry_pages"),
+                          .exits = traffic_wants(call, "exit_pages"),
+                          .pages = traffic_wants(call, "pages"),
+                          .events = traffic_wants(call, "events")};
+    bool given = call_input(call, "lists")->given;
+
+    buf_put_cstr(&s.lists, given ? " AND list IN (''" : "");
+    for (size_t i = 0; list_names[i] != NULL; i++) {
+        if (traffic_wants(call, list_names[i])) {
+            s.origins |= traffic_filters[i].condition == ON_ORIGIN;
+            if (given) {
+                buf_printf(&s.lists, ", '%s'", list_names[i]);
+            }
+        }
+    }
+    buf_put_cstr(&s.lists, given ? ")" : "");
+    return s;
+}
+
 static const struct buf *if_given(const struct conditions *c, enum condition which)
 {
     return c->on[which].len != 0 ? &c->on[which] : NULL;
@@ -115,10 +194,9 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
                            struct err *e)
 {
     struct query_report *report = &((struct analysis *)call->state)->report;
-    const struct input *from = call_input(call, "from");
+    struct selection s = select_lists(call);
     bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
-    bool from_first = (from->given && slice_eq(slice_from(from->text, 7), SLICE("-01"))) ||
-                      call_input(call, "range")->number > RANGE_YESTERDAY;
+    bool from_first = starts_a_month(call);
     bool by_event = if_given(c, ON_EVENT) != NULL, by_visit = false;
 
     for (enum condition which = 0; which < CONDITION_COUNT; which++) {
@@ -147,9 +225,21 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
         {"parts of sessions", .sql = pauses ? "{{rows with sessions}}" : "tracked"},
         {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
         {"for filters", .sql = filtered ? "{{filtered sessions}}" : ""},
-        {"sessions to count", .sql = filtered ? "filtered_sessions" : "all_sessions"});
+        {"sessions to count", .sql = filtered ? "filtered_sessions" : "all_sessions"},
+        {"and list is wanted", .text = &s.lists},
+        {"listed origins", .sql = s.origins ? "first_origins" : "'[]'"},
+        {"listed entry", .sql = s.entries ? "entry_path" : "''"},
+        {"listed exit", .sql = s.exits ? "exit_path" : "''"},
+        {"listed pages", .sql = s.pages ? "seen" : "emptyArrayString()"},
+        {"listed events", .sql = s.events ? "sent" : "emptyArrayString()"},
+        {"listed channel", .sql = traffic_wants(call, "channels") ? "{{channel}}" : "''"},
+        {"and pages and events",
+         .sql = s.pages || s.events ? "{{counts of pages and events}}" : ""},
+        {"and if viewed", .sql = s.events ? "" : " AND viewed"},
+        {"and unless viewed", .sql = s.pages ? "" : " AND NOT viewed"});
     int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->variants[variant], e);
 
+    buf_free(&s.lists);
     if (r != 0 || variant != 0) {
         return r;
     }
@@ -163,16 +253,15 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
 
 static int query_traffic(struct call *call, struct err *e)
 {
-    struct conditions c = {0};
-    int r = read_filters(call, &c, e);
+    struct conditions c = {.scope = &derived_from_json};
+    int r = traffic_read_filters(call, &c, e);
 
+    r = r != 0 ? r : check_lists(call, e);
     r = r != 0 ? r : analysis_begin(call, INTERVALS_MAX, 2, e);
     for (unsigned variant = 0; r == 0 && variant < REPORT_VARIANTS; variant++) {
         r = write_statement(call, &c, variant, e);
     }
-    for (size_t i = 0; i < CONDITION_COUNT; i++) {
-        buf_free(&c.on[i]);
-    }
+    traffic_free_conditions(&c);
     return r != 0 ? r : analysis_run(call, e);
 }
 
@@ -222,7 +311,7 @@ static void put_list_sizes(struct call *call)
         struct json_iter rows = analysis_rows(call);
         struct slice row, size;
 
-        if (field->type == FIELD_OBJECTS) {
+        if (field->type == FIELD_OBJECTS && traffic_wants(call, field->name)) {
             bool has_rows =
                 next_row(&rows, field->name, &row) && json_member(row, SLICE("list_size"), &size);
 
@@ -264,6 +353,7 @@ static const char *hint_for(const struct call *call, struct slice current)
 /* A row's `list` is the name of its field in the output. A period's first row has its totals. */
 static int send_traffic(struct call *call, struct err *e)
 {
+    const struct report_plan *plan = &((const struct analysis *)call->state)->plan;
     const struct field *field = call->op->output;
     struct slice current = SLICE("{}");
 
@@ -271,6 +361,9 @@ static int send_traffic(struct call *call, struct err *e)
         struct json_iter rows = analysis_rows(call);
         struct slice row;
 
+        if (field->type == FIELD_OBJECTS && !traffic_wants(call, field->name)) {
+            continue;
+        }
         if (field->type == FIELD_OBJECTS) {
             put_list(call->out, field, rows, field->name,
                      has_rates(field) ? COLUMNS(ENTRY_COLUMNS, RATE_COLUMNS)
@@ -293,6 +386,9 @@ static int send_traffic(struct call *call, struct err *e)
     jw_cstr(call->out, "hint", hint_for(call, current));
     analysis_put_statement(call);
     put_list_sizes(call);
+    if (plan->as_of_ms != 0) {
+        jw_time(call->out, "as_of", plan->as_of_ms);
+    }
     return 0;
 }
 
@@ -334,7 +430,13 @@ const struct operation traffic_operations[] = {
                      FIELD(OBJECT, "filters", "Any of " LISTS(FILTER_NAME) "as listed: "
                            "{\"country\":\"DE\"}. " FILTER_FORMS, .optional = true),
                      TOP_FIELD("Maximum rows of each list"), EXACT_FIELD, PERSON_FILTERS_FIELD,
-                     MAX_AGE_FIELD),
+                     MAX_AGE_FIELD,
+                     FIELD(TEXTS, "lists", "The lists to include, by their names in the response; "
+                           "the default is all. With none, it has only the totals and series",
+                           .max = 100, .optional = true),
+                     FIELD(BOOL, "approximate", "On a large site, allow a faster report whose "
+                           "figures can be older and differ slightly; exact overrides this",
+                           .optional = true)),
      .output = FIELDS(FIELD(OBJECT, "current", "The period", .members = period),
                       FIELD(OBJECT, "previous", "As many days before it, or the same part of the "
                             "months before", .members = period),
@@ -344,8 +446,10 @@ const struct operation traffic_operations[] = {
                       FIELD(TEXT, "hint", "Set if the filters match nothing, or if cookieless "
                             "visitors count as one", .nullable = true),
                       STATEMENT_FIELDS,
-                      FIELD(OBJECT, "list_sizes", "The length of each list before the limit cut it",
-                            .members = sizes)),
+                      FIELD(OBJECT, "list_sizes", "The length of each included list before the "
+                            "limit cut it", .members = sizes),
+                      FIELD(TIME, "as_of", "Only in an approximate report: the time up to which it "
+                            "counts events. Its live_visitors is null", .optional = true)),
      .state_size = sizeof(struct analysis), .prepare = query_traffic, .reply = send_traffic},
     {0}};
 // clang-format on

@@ -25,7 +25,7 @@
 --   the result         A row for each list and value: list = 'referrers', value = 'Google', visitors = 1, amount = 2.
 --                      The periods are the lists 'current' and 'previous', in which k is 0 for the totals, or a slot.
 
--- name: traffic
+-- name: periods
 -- Whole months are compared with the months before, and the first days of a month with the same days of the last.
 toRelativeMonthNum(last_day) - toRelativeMonthNum(first_day) + 1 AS months,
 toDayOfMonth(last_day + 1) = 1 AS ends_month,
@@ -38,6 +38,10 @@ toDateTime(now(), zone) AS present,
 present >= since AND present < until AS running,
 -- While the period is running, the one before is cut at the end of the same quarter of an hour.
 least(if(running, toStartOfFifteenMinutes(addDays(present, earlier_day - first_day)) + 900, since), earlier_until) AS cut,
+
+-- What only a list needs is named {{listed ...}}, and is empty if the request does not want that list.
+-- name: traffic
+{{periods}}
 
 -- `actor` is the hash of the person, or of the sender if it has none. `recent` is 1 in the current period, and `nobody` is 1
 -- for an ID that an SDK made up, whose events count without a visitor. `person` adds 0 to 3, so each
@@ -112,7 +116,7 @@ listed AS (
       ('devices', {{device field}}, 0),
       ('browsers', {{browser field}}, 0),
       ('operating_systems', {{system field}}, 0),
-      ('channels', {{channel}}, 0)]) AS row)
+      ('channels', {{listed channel}}, 0)]) AS row)
 
 SELECT list,
   if(k = 0, label(item), start_of(k - 1, if(list = 'current', first_day, earlier_day))) AS value,
@@ -132,7 +136,7 @@ SELECT list,
   max(has(people, cityHash64('$posthog_cookieless') + 1)) AS has_shared_id,
   count() OVER (PARTITION BY list) AS list_size
 FROM listed
-WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item != '')
+WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item != ''{{and list is wanted}})
 GROUP BY list, item, k
 ORDER BY list, k, visitors DESC, amount DESC, item
 LIMIT wanted BY list, k
@@ -170,16 +174,17 @@ filtered_sessions AS (
 -- One pass, which is the quickest to plan. A session has entries in the order of `kinds`. Each of their fields is an array
 -- of its own, because an array of tuples is slow to build.
 -- name: counts of sessions
-WITH length(own_parts) + 4 + length(seen) + length(sent) AS entries
+WITH length(own_parts) + 4 + length({{listed pages}}) + length({{listed events}}) AS entries
 SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, by_person,
   groupArrayIf(who, is_somebody) AS people,
   sum(amount) AS amounts, sum(size) AS sizes, count() AS entry_count, sum(bounced) AS bounces, sum(duration) AS seconds,
   groupArrayIf(who, is_live) AS live
 FROM {{sessions to count}}
 ARRAY JOIN
-  arrayResize(arrayConcat(arrayWithConstant(length(own_parts), 1), [2, 3, 4, 5], arrayWithConstant(length(seen), 6)),
+  arrayResize(arrayConcat(arrayWithConstant(length(own_parts), 1), [2, 3, 4, 5], arrayWithConstant(length({{listed pages}}), 6)),
     entries, 7) AS kind_number,
-  arrayConcat({{parts' hosts}}, ['', first_origins, entry_path, exit_path], seen, sent) AS entry_name,
+  arrayConcat({{parts' hosts}}, ['', {{listed origins}}, {{listed entry}}, {{listed exit}}],
+    {{listed pages}}, {{listed events}}) AS entry_name,
   arrayResize(arrayPushBack({{parts' slots}}, first_slot), entries) AS slot,
   arrayResize(arrayConcat({{parts' views}}, [views > 0, views, views > 0, views > 0]), entries, 1) AS amount,
   arrayResize({{parts' sizes}}, entries) AS size,
@@ -194,7 +199,7 @@ SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, 0 
   sum(amount) AS amounts, 0 AS sizes, count() AS entry_count, sum(bounced) AS bounces, sum(duration) AS seconds,
   groupArrayIf(who, is_live) AS live
 FROM all_sessions
-ARRAY JOIN [2, 3, 4, 5] AS kind_number, ['', first_origins, entry_path, exit_path] AS entry_name,
+ARRAY JOIN [2, 3, 4, 5] AS kind_number, ['', {{listed origins}}, {{listed entry}}, {{listed exit}}] AS entry_name,
   [first_slot, 0, 0, 0] AS slot, [1, views, 1, 1] AS amount
 WHERE views > 0 AND (is_current OR slot > 0)
 GROUP BY is_current, kind_number, cityHash64(entry_name), slot
@@ -205,13 +210,15 @@ SELECT recent AS is_current, 'parts' AS kind, site AS name, interval_of(began, i
 FROM tracked
 WHERE device_type != '$crawler' AND {{profile is kept}}
 GROUP BY recent, site, slot, by_person, viewed
+{{and pages and events}}
+-- name: counts of pages and events
 UNION ALL
 SELECT 1 AS is_current, if(viewed, 'pages', 'events') AS kind, name, 0 AS slot, 0 AS by_person,
   groupArrayIf(person, NOT nobody) AS people, count() AS amounts, 0 AS sizes, 0 AS entry_count, 0 AS bounces, 0 AS seconds,
   [] AS live
 FROM (
   SELECT person, nobody, viewed, if(viewed, pages, names) AS items FROM tracked
-  WHERE recent AND device_type != '$crawler' AND {{profile is kept}})
+  WHERE recent AND device_type != '$crawler' AND {{profile is kept}}{{and if viewed}}{{and unless viewed}})
 ARRAY JOIN items AS name
 GROUP BY viewed, name
 

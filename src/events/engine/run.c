@@ -191,7 +191,7 @@ static bool set_project(struct library_conn *c, const struct query *q, struct qu
         buf_put_cstr(&set, report_settings);
     }
     if (q->small) {
-        buf_put_cstr(&set, ", " NO_COMPILING);
+        buf_put_cstr(&set, ", " NO_COMPILING ", query_plan_merge_expressions = 0");
     }
     if (q->tiered) { /* a filter on received_at must skip cold months */
         buf_put_cstr(&set, ", defer_partition_pruning_after_final = 0");
