@@ -1,4 +1,21 @@
-/* Works on tokens, without resolving names. That is enough, because a statement in which
+/* Makes a statement read property columns instead of parsing the JSON of `properties`. If column 3
+ * holds the property `price`,
+ *
+ *     SELECT sum(JSONExtractFloat(properties, 'price')) FROM events
+ *
+ * becomes
+ *
+ *     SELECT sum((if(throwIf(match(_property_3, 'DOUBT_FOR_VALUES')),
+ *                    JSONExtractFloat('', 1),
+ *                    JSONExtractFloat(concat('[', _property_3, ']'), 1))
+ *                 AS `JSONExtractFloat(properties, 'price')`))
+ *     FROM q_columns.events
+ *
+ * with the pattern of that name. throwIf fires on a value for which the column might give another
+ * result than the JSON, here a number of 16 or more digits or -0. The whole statement then fails,
+ * and query_loop runs the original instead. The user sees only a slower query, never that error.
+ *
+ * Works on tokens, without resolving names. That is enough, because a statement in which
  * `properties` appears only as the argument of JSON functions, and which has no asterisk, cannot
  * define another `properties` or pass it out of a subquery. The property columns are then visible
  * exactly where `properties` is. */
