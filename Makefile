@@ -1,7 +1,8 @@
 # Tallyman: one Makefile, no generated build system.
 #
 #   make            release binary build/tallyman
-#   make run        set up the machine, build, start the server, load real data
+#   make run        set up the machine, build, start the server, load sample data
+#   make demo       the same with a tour: receipts, SQL, an unmodified SDK and a webhook
 #   make run-cluster                       an SDK sends events through a takeover and a stopped shard
 #   make run-upload-app                    a web application with uploads (examples/upload-app)
 #   make test       set up the machine, build, run the quick tests (docs/internals/testing.md)
@@ -299,9 +300,11 @@ deb:
 compiled-in:
 	@echo $(if $(BLAKE3_OBJ),$(BLAKE3_DIR)/blake3.c) $(if $(LLHTTP_OBJ),$(LLHTTP_DIR)/llhttp.c)
 
-.PHONY: run run-cluster run-upload-app test test-integration test-full test-clients bench sabotage power tidy clean format
+.PHONY: run demo run-cluster run-upload-app test test-integration test-full test-clients bench sabotage power tidy clean format
 run:
 	@scripts/run
+demo:
+	@scripts/run demo
 run-cluster:
 	@scripts/setup cluster
 	@$(MAKE) -s -j"$$(nproc)" $(B)/tallyman

@@ -6,8 +6,11 @@
 #   run_group LIMIT CMD... runs CMD in a session and process group of its own, for at most LIMIT
 #                          seconds; what it leaves behind in the group is ended, by the group's id,
 #                          before this returns. Its result is in $group_rc (124 or 137: the limit
-#                          was reached).
+#                          was reached). A LIMIT of 0 is none.
 #   end_group              ends the group that run_group is waiting for, for use in a trap
+#   show_progress CMD...   on a terminal, keeps showing what CMD prints, and the seconds so far, on
+#                          one line; nothing while CMD prints nothing
+#   end_progress           removes that line; call it before other output, and in a trap
 
 me=scripts/${0##*/}
 
@@ -55,6 +58,35 @@ end_group()
         kill -KILL "-$group_pid" 2>/dev/null || :
     fi
     group_pid=
+}
+
+progress_pid=
+
+# The loop runs for as long as a file exists, because a signal to a new subshell can get lost.
+show_progress()
+{
+    [ -t 1 ] && [ "${TERM:-}" != dumb ] || return 0
+    progress_file=$(mktemp)
+    (
+        began=$(date +%s) tenths=0
+        while sleep 0.1 && [ -e "$progress_file" ] && kill -0 "$$" 2>/dev/null; do
+            tenths=$((tenths + 1))
+            if [ $((tenths % 5)) -eq 0 ] && progress=$("$@") && [ -n "$progress" ]; then
+                printf '\r  %.68s, %d s\033[K' "$progress" $(($(date +%s) - began))
+            fi
+        done
+    ) &
+    progress_pid=$!
+}
+
+end_progress()
+{
+    if [ -n "$progress_pid" ]; then
+        rm -f "$progress_file"
+        wait "$progress_pid" || :
+        printf '\r\033[K' 2>/dev/null || : # the terminal may be gone
+    fi
+    progress_pid=
 }
 
 # The first source of this machine's apt that carries its own release, in either of apt's two forms.

@@ -33,13 +33,13 @@ function ofPage(where) {
     .map(({ code }) => ({ where, code: code.includes('const analytics =') ? code + router.code : code }))
 }
 
-// [{ where, code }] of the README, the manual and `make run`.
+// [{ where, code }] of the README, the manual and `make demo`.
 export function printedSnippets() {
   const pages = fs.readdirSync(`${process.env.ROOT}/docs`, { recursive: true }).filter((name) => name.endsWith('.md'))
-  const run = read('scripts/run').split('\n').filter((line) => BROWSER_CODE.test(line))
+  const run = read('scripts/demo').split('\n').filter((line) => BROWSER_CODE.test(line))
   return [
     ...['README.md', ...pages.map((name) => `docs/${name}`)].flatMap(ofPage),
-    ...run.map((line) => ({ where: 'scripts/run', code: line.trim().replace(/^\S+ +/, '') })),
+    ...run.map((line) => ({ where: 'scripts/demo', code: line.trim().replace(/^\S+ +/, '') })),
   ]
 }
 

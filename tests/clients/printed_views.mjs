@@ -27,7 +27,7 @@ standalone('printed snippets: each records every view of a single-page site and 
   assert.deepEqual(cookieless.map(({ code }) => code.includes('cookieless_mode')), [true, true, true, true])
   printed.push(...cookieless)
   await tab.context().close()
-  for (const place of ['README.md', 'docs/guides/capture.md', 'docs/guides/cookieless.md', 'scripts/run', 'console']) {
+  for (const place of ['README.md', 'docs/guides/capture.md', 'docs/guides/cookieless.md', 'scripts/demo', 'console']) {
     assert.ok(printed.some(({ where }) => where.startsWith(place)), `a snippet is found in ${place}`)
   }
 

@@ -1,0 +1,149 @@
+"""scripts/run on a terminal, in a copy of the checkout that has the built programs and stand-ins for the downloads."""
+import contextlib
+import os
+import pathlib
+import pty
+import re
+import shutil
+import subprocess
+import threading
+
+import pytest
+from conftest import BINARY, ROOT, free_port
+from waiting import HANG_SECONDS, wait_for
+
+COPIED = ("scripts/run", "scripts/demo", "scripts/lib.sh", "scripts/receipts.awk", "README.md", "LICENSE")
+INHERITED = {"PATH", "LD_PRELOAD", "TALLYMAN_ENGINE_LIBRARY"}
+OFFLINE = "echo 'npm error: no network'; exit 1"
+ENDLESS = "sleep 100000 & wait"
+ONE_RECORD = """echo '{"stream":"log","record_key":"1","kind":"install","payload":{}}' |
+    "$TALLYMAN" append --source dpkg --prefix log "$@" -"""
+
+
+class Checkout:
+    def __init__(self, path):
+        self.path, self.shown = path, ""
+        for folder in ("scripts", "examples", "src", "build/bench"):
+            (path / folder).mkdir(parents=True)
+        for name in COPIED:
+            shutil.copy(ROOT / name, path / name)
+        for name in ("tallyman", "bench/traffic"):
+            (path / "build" / name).symlink_to(pathlib.Path(BINARY).resolve().parent / name)
+        self.make("true")
+        for name in ("setup", "engine", "sdk"):
+            self.script(f"scripts/{name}", "true")
+        self.script("examples/dpkg-history", ONE_RECORD)
+
+    def make(self, command):
+        (self.path / "Makefile").write_text(f"all:\n\t@{command.replace('$', '$$')}\n")
+
+    def script(self, name, command):
+        (self.path / name).unlink(missing_ok=True)
+        (self.path / name).write_text(f"#!/bin/sh\n{command}\n")
+        (self.path / name).chmod(0o755)
+
+    def processes(self):
+        found = []
+        for link in pathlib.Path("/proc").glob("[0-9]*/cwd"):
+            with contextlib.suppress(OSError):
+                if link.readlink() == self.path:
+                    found.append(int(link.parent.name))
+        return found
+
+    def read_screen(self):
+        with contextlib.suppress(OSError):  # the end of a terminal's output
+            while text := os.read(self.keyboard, 4096):
+                self.shown += text.decode()
+
+    def start(self, *args, **env):
+        self.keyboard, terminal = pty.openpty()
+        self.shown = ""
+        env = {**{name: os.environ[name] for name in INHERITED & os.environ.keys()},
+               "LISTEN": f"127.0.0.1:{free_port()}", **env}
+        self.process = subprocess.Popen(["env", "--default-signal", "setsid", "--ctty", "scripts/run", *args],
+                                        cwd=self.path, env=env, stdin=terminal, stdout=terminal, stderr=terminal)
+        os.close(terminal)
+        self.reader = threading.Thread(target=self.read_screen, daemon=True)
+        self.reader.start()
+
+    def wait_for_text(self, text):
+        wait_for(lambda: text in self.shown or not self.reader.is_alive())
+        assert text in self.shown
+
+    def lines(self):
+        """What stays on the screen: a progress line is overwritten after a carriage return."""
+        return [line.split("\r")[-1].replace("\033[K", "") for line in self.shown.split("\r\n")[:-1]]
+
+    def end(self, keys=b""):
+        if keys:
+            os.write(self.keyboard, keys)
+        code = self.process.wait(HANG_SECONDS)
+        assert self.processes() == []
+        self.reader.join(HANG_SECONDS)
+        os.close(self.keyboard)
+        return code
+
+
+@pytest.fixture
+def checkout(workdir):
+    copy = Checkout(workdir.resolve())
+    yield copy
+    for pid in copy.processes():
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, 9)
+
+
+@pytest.mark.parametrize("engine", ["0", "1"], ids=["offline", "engine"])
+def test_the_first_run_is_short_and_its_link_and_commands_work(checkout, engine):
+    if engine == "0":
+        checkout.script("scripts/sdk", OFFLINE)
+    checkout.start(ENGINE=engine)
+    checkout.wait_for_text("until Ctrl-C")
+    lines = checkout.lines()
+    assert len(lines) <= 22, "setup and Ctrl-C add three"
+    assert re.findall(r"^  ([A-Z]\w+)  ", "\n".join(lines), re.M) == ["Events", "History", "Files"]
+    assert re.search(r"^  http://127.0.0.1:\d+/console/#\w+$", "\n".join(lines), re.M)
+    assert ("snippet will not work" in checkout.shown) == (engine == "0")
+    assert [path.read_text() for path in checkout.path.glob("build/demo-files/*/README.md")] == [
+        (ROOT / "README.md").read_text()]
+    report, records, receipt = (
+        subprocess.check_output(line.split(), cwd=checkout.path, text=True, timeout=HANG_SECONDS)
+        for line in lines if line.startswith("  build/tallyman "))
+    assert re.search(r"delivery.pending +30000" if engine == "0" else r": [1-9]\d* visitors", report), report
+    assert '"source":"dpkg"' in records and '"object_id"' in receipt
+    assert checkout.end(b"\x03") == 0 and "stopped cleanly" in checkout.shown
+
+
+def test_the_tour_ends_with_the_link_although_npm_fails(checkout):
+    checkout.script("scripts/npm-install", OFFLINE)
+    checkout.script("build/bench/traffic", "true")
+    checkout.start("demo", ENGINE="0", ONCE="1")
+    assert checkout.end() == 0, checkout.shown
+    assert checkout.shown.count("Skipped. Run make demo again") == 2
+    assert "chain head" in checkout.shown and "/console/#" in checkout.shown
+
+
+def test_a_failed_download_of_the_engine_names_its_cause_and_remedy(checkout):
+    checkout.script("scripts/engine", OFFLINE)
+    checkout.start()
+    assert checkout.end() == 1
+    assert "no network" in checkout.shown and "ENGINE=0 make run" in checkout.shown
+
+
+def test_a_failed_build_ends_the_downloads(checkout):
+    checkout.script("scripts/engine", ENDLESS)
+    checkout.make("echo 'a compiler error'; false")
+    checkout.start()
+    assert checkout.end() == 1 and "a compiler error" in checkout.shown
+
+
+@pytest.mark.parametrize("build, progress", [(ENDLESS, "Compiling: 0 of"), ("true", "Waiting for the downloads")],
+                         ids=["build", "downloads"])
+def test_long_steps_show_progress_and_ctrl_c_ends_them(checkout, build, progress):
+    checkout.script("scripts/engine", ENDLESS)
+    checkout.script("scripts/sdk", ENDLESS)
+    checkout.make(build)
+    checkout.start()
+    checkout.wait_for_text(progress)
+    checkout.wait_for_text("engine 0 of 566 MB")
+    assert checkout.end(b"\x03") == 1 and "interrupted" in checkout.shown
