@@ -92,10 +92,11 @@ def check_page(text, make_server, directory, seconds=HANG_SECONDS):
     assert server.stop() == 0
 
 
-PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/guides/*.md")), *sorted(ROOT.glob("docs/operations/*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "docs/start.md", *sorted(ROOT.glob("docs/guides/*.md")),
+         *sorted(ROOT.glob("docs/operations/*.md"))]
 WITHOUT_EVENTS = {"console", "erasure", "file-delivery", "history", "internet-archive", "ledger", "projects-and-keys",
                   "proofs", "s3-delivery", "signed-heads", "uploads"}
-ESSENTIAL = {"README", "analyses", "capture", "file-delivery", "history", "uploads"}
+ESSENTIAL = {"README", "analyses", "capture", "file-delivery", "history", "start", "uploads"}
 
 
 @pytest.mark.parametrize("page", [
