@@ -64,14 +64,37 @@ static const struct sql_value session_values[] = {
     {"$session_medium", .sql = "utm_medium"},
     {0}};
 
+/* Computed from other properties, unless the event has one of that name. */
+static const struct sql_value derived_properties[] = {
+    {"$error", .sql = "{{error}}"}, {"$download", .sql = "{{download}}"}, {0}};
+
+/* NULL if the list lacks that key. */
+static const char *sql_of(const struct sql_value *list, struct slice key)
+{
+    while (list->name != NULL && !slice_eq(key, slice_cstr(list->name))) {
+        list++;
+    }
+    return list->sql;
+}
+
 static const char *session_value_of(struct slice key)
 {
-    const struct sql_value *v = session_values;
+    return sql_of(session_values, key);
+}
 
-    while (v->name != NULL && !slice_eq(key, slice_cstr(v->name))) {
-        v++;
+static void put_json_property(struct buf *sql, struct slice key)
+{
+    const char *derived = sql_of(derived_properties, key);
+
+    if (derived == NULL) {
+        filter_put_property(sql, "properties", key);
+        return;
     }
-    return v->sql;
+    buf_put_cstr(sql, "ifNull(nullIf(");
+    filter_put_property(sql, "properties", key);
+    buf_put_cstr(sql, ", ''), ");
+    sql_expand(sql, derived, &(struct sql_scope){analyses_sql, NULL, NULL});
+    buf_put_char(sql, ')');
 }
 
 /* The column with the original of a property that page groups rename, or else NULL. */
@@ -116,7 +139,7 @@ static int put_property(struct writer *w, struct buf *sql, struct slice key, boo
     bool has_column = i < count && usual_properties[i].has_column;
     w->needs_events |= !has_column;
     if (i == count) {
-        filter_put_property(sql, "properties", key);
+        put_json_property(sql, key);
     } else if (page_column_of(key) != NULL) {
         put_page(w, sql, key, of_view);
     } else {

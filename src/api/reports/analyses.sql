@@ -41,6 +41,28 @@ selected AS (
 -- name: grouped path
 if(page_group(page) = page, pathname, page_group(page))
 
+-- $error: the first exception's type and message, with a * for each email address, ID and long number. Short numbers
+-- stay, because they are status and error codes. $exception_fingerprint is not used, since only PostHog's server adds it,
+-- nor are the frames, whose minified names change with each build. error_occurrences.js has the same expression.
+-- name: error
+leftUTF8(replaceRegexpAll(arrayStringConcat(arrayFilter(piece -> piece != '', [
+    JSONExtractString(properties, '$exception_list', 1, 'type'),
+    leftUTF8(JSONExtractString(properties, '$exception_list', 1, 'value'), 1000)]), ': '),
+  '[\\w.+-]+@[\\w.-]+|\\b[0-9a-f][0-9a-f-]{7,}\\b|\\d{4,}', '*'), 200)
+
+-- $download: the address of the clicked link, without its query and fragment, if its path ends in a file type.
+-- The chain begins at the clicked element, and has a link within the site only as href="/guide.pdf".
+-- The three forms are a URL, an absolute path and a relative one. So example.zip as a host or in mailto: is no file.
+-- name: download
+extract(extract(JSONExtractString(properties, '$elements_chain'), '[:"]href="([^"?#]*)'),
+  '(?i)^((?:(?:https?:|ftp:)?//[^/]+/.*|/[^/].*|[^/:]+(?:/.*)?)[.](?:{{document types}}|{{package types}}|{{media types}}))$')
+-- name: document types
+pdf|epub|txt|rtf|csv|ics|docx?|xlsx?|pptx?|od[pst]
+-- name: package types
+zip|7z|rar|tar|t?gz|bz2|xz|zst|iso|dmg|pkg|exe|msi|deb|rpm|apk|appimage
+-- name: media types
+mp[34]|m4a|wav|flac|mov|avi|mkv
+
 -- The pages and paths that a viewer may see. A site can mask a secret in its views, while its clicks still have it.
 -- One more day is read, for pages that were open when the period began.
 -- name: viewed pages

@@ -45,7 +45,8 @@ static int query_funnel(struct call *call, struct err *e)
 #define NAME_FIELD(name, help) FIELD(TEXT, name, help, .max = ANALYSIS_TEXT_BYTES, .optional = true)
 #define SELECTION_FIELDS(event)                                                                    \
     FIELD(OBJECT, "filters", "Properties that " event " must have: {\"plan\":\"pro\"}. "           \
-          FILTER_FORMS ". $page is the page of the traffic report", .optional = true),             \
+          FILTER_FORMS ". $page is the page of the traffic report, $error an exception's type "    \
+          "and message, and $download a clicked file", .optional = true),                          \
     NAME_FIELD("breakdown", "A property of " event " by which to split the result. "               \
                "$session_channel, $session_referrer, $session_campaign, $session_source and "      \
                "$session_medium are those of its session"),                                        \

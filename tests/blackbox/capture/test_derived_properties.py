@@ -1,0 +1,79 @@
+"""$error and $download, which the reports compute from an SDK's properties."""
+from collections import Counter
+
+import pytest
+from both_engines import serving
+from mutation_client import Client
+
+DAY = {"from": "2025-03-03", "to": "2025-03-03", "limit": 100}
+
+
+def raised(value, kind="Error"):
+    return {"$exception_list": [{"type": kind, "value": value}, {"type": "Cause", "value": "is ignored"}]}
+
+
+def link(href):
+    return {"$elements_chain": f'span.zip:attr__data-href="/no.pdf"nth-child="1"text="a.pdf";'
+                               f'a:attr__href="{href}"href="{href}"nth-child="2";a:href="/outer.pdf"'}
+
+
+ERRORS = [
+    (raised("Order 1041 not found"), "Error: Order * not found"),
+    (raised("Order 0192f0c1-7b3a-7def-8a11-0242ac120002 not found"), "Error: Order * not found"),
+    (raised("Order 77 not found"), "Error: Order 77 not found"),
+    (raised("No user ann+shop@example.com"), "Error: No user *"),
+    (raised("Status 404"), "Error: Status 404"),
+    (raised("Status 500") | {"$exception_fingerprint": "f"}, "Error: Status 500"),
+    (raised("é" * 5000), "Error: " + "é" * 193),
+    (raised("Only a message", None), "Only a message"),
+    (raised("", "TypeError"), "TypeError"),
+    (raised("Order 1041 not found") | {"$error": "Stored 1041"}, "Stored 1041"),
+    *(({"$exception_list": odd}, "") for odd in ([], "text", None, [3])),
+    ({}, "")]
+DOWNLOADS = [
+    (link("/files/guide.pdf"), "/files/guide.pdf"),
+    (link("/files/guide.pdf#page=3"), "/files/guide.pdf"),
+    (link("/files/guide.pdf?token=a.zip"), "/files/guide.pdf"),
+    (link("https://cdn.example/app.ZIP?v=2"), "https://cdn.example/app.ZIP"),
+    (link("//cdn.example/a.tar.gz"), "//cdn.example/a.tar.gz"),
+    (link("../Bericht März.xlsx"), "../Bericht März.xlsx"),
+    (link("a.csv"), "a.csv"),
+    (link("/guide.pdf") | {"$download": "Stored"}, "Stored"),
+    *((link(href), "") for href in ("/about", "/view?file=a.pdf", "#a.pdf", "/a.pdf/edit", "/pdf", "",
+                                    "https://example.zip", "//example.zip", "mailto:ann@example.zip")),
+    ({"$elements_chain": 'button.pdf:text="guide.pdf"'}, ""),
+    ({}, "")]
+
+
+@pytest.fixture(scope="module", params=["embedded", *(
+    pytest.param(engine, marks=pytest.mark.slow) for engine in ("external", "shards"))])
+def site(request):
+    with serving(request.param) as server:
+        site = Client(server)
+        server.allow_queries()
+        batch = [{"event": name, "distinct_id": f"user{n}", "timestamp": "2025-03-03T12:00:00Z", "properties": sent}
+                 for name, cases in (("$exception", ERRORS), ("$autocapture", DOWNLOADS))
+                 for n, (sent, _) in enumerate(cases)]
+        assert site.request("POST", "/batch", {"api_key": site.token, "batch": batch}).status == 200
+        server.settle()
+        yield site
+
+
+@pytest.mark.parametrize("name, event, cases", [("$error", "$exception", ERRORS),
+                                                ("$download", "$autocapture", DOWNLOADS)], ids=["error", "download"])
+def test_it_is_a_breakdown_and_a_filter_but_not_for_viewers(site, name, event, cases):
+    def report(kind, **request):
+        return site.call(f"get-{kind}", kind, 200, DAY | request)
+
+    expected = Counter(value for _, value in cases)
+    totals = report("trend", event=event, breakdown=name)["totals"]
+    assert {row["value"]: row["events"] for row in totals} == expected
+    cohorts = report("retention", event=event, breakdown=name)["cohorts"]
+    assert {row["value"]: row["persons"] for row in cohorts} == expected
+    value = cases[0][1]
+    assert report("funnel", steps=[event, event], filters={name: value})["steps"][0]["persons"] == expected[value]
+    assert report("trend", filters={name: {"is_not": ""}})["totals"][0]["events"] == len(cases) - expected[""]
+
+    viewer = site.key("reports:read")
+    for request in {"breakdown": name}, {"filters": {name: value}}:
+        site.call("get-trend", "trend", 403, DAY | request, viewer)
