@@ -120,8 +120,8 @@ static const struct arg_option traffic_options[] = {
     {0}};
 #define FORMAT_OPTIONS (traffic_options + 1)
 
-/* Scripts may rely on the lines of a pipe, which end with the events. */
-static bool print_traffic(struct slice body, struct buf *cut_lists)
+/* Scripts may rely on the lines of a pipe, which end with the events unless lists were named. */
+static bool print_traffic(struct slice body, bool names_lists, struct buf *cut_lists)
 {
     bool ok = true, all = print_all || output_is_terminal(1);
 
@@ -141,7 +141,7 @@ static bool print_traffic(struct slice body, struct buf *cut_lists)
         if (all && strcmp(f->name, "previous") == 0) {
             print_rates(body);
         }
-        if (!all && strcmp(f->name, "events") == 0) {
+        if (!all && !names_lists && strcmp(f->name, "events") == 0) {
             break;
         }
     }
@@ -159,7 +159,7 @@ static const struct field *first_table(const struct operation *report, struct sl
     return report->output;
 }
 
-static int print_report(const struct command *c, struct slice body, bool as_csv)
+static int print_report(struct command *c, struct slice body, bool as_csv)
 {
     const struct operation *report = c->op;
     struct buf cut_lists = {0};
@@ -183,9 +183,10 @@ static int print_report(const struct command *c, struct slice body, bool as_csv)
         report_note_cut_list(&cut_lists, body, table != NULL ? table : "");
     } else if (has_number(body, "persons_total")) {
         ok = command_print_table(first_table(report, body)->members, api_text(body, "persons"));
+    } else if (strcmp(report->id, "get-traffic") == 0) {
+        ok = print_traffic(body, c->op == report && command_has(c, "lists"), &cut_lists);
     } else {
-        ok = strcmp(report->id, "get-traffic") == 0 ? print_traffic(body, &cut_lists)
-                                                    : print_analysis(report, body);
+        ok = print_analysis(report, body);
     }
     report_print_warnings(body, buf_slice(&cut_lists));
     buf_free(&cut_lists);

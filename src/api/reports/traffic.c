@@ -1,6 +1,7 @@
 /* The traffic report. traffic.sql has its statement. */
 #include "api/reports/traffic.h"
 
+#include "api/reports/traffic_views.h"
 #include "events/schema/derived.h"
 
 SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
@@ -35,6 +36,15 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
     X("hosts", "host", "site", ON_HOST, entry, "By the host of each view")                        \
     X("entry_pages", "entry_page", "entry_path", ON_ENDS, rated, "By each session's first view")  \
     X("exit_pages", "exit_page", "exit_path", ON_ENDS, entry, "By each session's last view")
+/* Those of traffic_views.c, which have no filter of their own. */
+#define ON_REQUEST "Only if lists names it. "
+#define VIEW_LISTS(X)                                                                             \
+    X("page_times", , , , timed, ON_REQUEST "The time on each page, in the order of pages")       \
+    X("next_pages", , , , neighbour,                                                              \
+      ON_REQUEST "The nearest other page after that of the filter page, which it needs")          \
+    X("previous_pages", , , , neighbour, ON_REQUEST "Like next_pages, for the page before")       \
+    X("live_pages", , , , live, ON_REQUEST "The latest page of each of live_visitors")
+#define ALL_LISTS(X) LISTS(X) VIEW_LISTS(X)
 // clang-format on
 #define LIST_NAME(list, ...)                              list ", "
 #define LIST_ROW(list, ...)                               list,
@@ -50,7 +60,18 @@ static const struct traffic_filter {
     enum condition condition;
 } traffic_filters[] = {LISTS(FILTER_ROW){0}};
 
-static const char *const list_names[] = {LISTS(LIST_ROW) NULL};
+static const char *const list_names[] = {ALL_LISTS(LIST_ROW) NULL};
+static const char *const view_list_names[] = {VIEW_LISTS(LIST_ROW) NULL};
+
+static bool is_included_by_default(const char *list)
+{
+    const char *const *name = view_list_names;
+
+    while (*name != NULL && strcmp(*name, list) != 0) {
+        name++;
+    }
+    return *name == NULL;
+}
 
 bool traffic_wants(const struct call *call, const char *list)
 {
@@ -62,7 +83,7 @@ bool traffic_wants(const struct call *call, const char *list)
             return true;
         }
     }
-    return !lists->given;
+    return !lists->given && is_included_by_default(list);
 }
 
 static int check_lists(const struct call *call, struct err *e)
@@ -78,7 +99,7 @@ static int check_lists(const struct call *call, struct err *e)
         }
         if (*known == NULL) {
             return err_set(e, ERR_INVALID_REQUEST,
-                           "lists can have " LISTS(LIST_NAME) "and no other name");
+                           "lists can have " ALL_LISTS(LIST_NAME) "and no other name");
         }
     }
     return 0;
@@ -175,7 +196,8 @@ static struct selection select_lists(const struct call *call)
     buf_put_cstr(&s.lists, given ? " AND list IN (''" : "");
     for (size_t i = 0; list_names[i] != NULL; i++) {
         if (traffic_wants(call, list_names[i])) {
-            s.origins |= traffic_filters[i].condition == ON_ORIGIN;
+            s.origins |=
+                is_included_by_default(list_names[i]) && traffic_filters[i].condition == ON_ORIGIN;
             if (given) {
                 buf_printf(&s.lists, ", '%s'", list_names[i]);
             }
@@ -197,6 +219,7 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
     struct selection s = select_lists(call);
     bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
     bool from_first = starts_a_month(call);
+    struct view_lists views = {0};
     bool by_event = if_given(c, ON_EVENT) != NULL, by_visit = false;
 
     for (enum condition which = 0; which < CONDITION_COUNT; which++) {
@@ -226,6 +249,7 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
         {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
         {"for filters", .sql = filtered ? "{{filtered sessions}}" : ""},
         {"sessions to count", .sql = filtered ? "filtered_sessions" : "all_sessions"},
+        {"steps of views", .text = &views.steps}, {"rows of all lists", .text = &views.rows},
         {"and list is wanted", .text = &s.lists},
         {"listed origins", .sql = s.origins ? "first_origins" : "'[]'"},
         {"listed entry", .sql = s.entries ? "entry_path" : "''"},
@@ -237,9 +261,14 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
          .sql = s.pages || s.events ? "{{counts of pages and events}}" : ""},
         {"and if viewed", .sql = s.events ? "" : " AND viewed"},
         {"and unless viewed", .sql = s.pages ? "" : " AND NOT viewed"});
-    int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->variants[variant], e);
+    int r = traffic_views_write(call, c, variant, &views, e);
 
+    if (r == 0) {
+        r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->variants[variant], e);
+    }
     buf_free(&s.lists);
+    buf_free(&views.steps);
+    buf_free(&views.rows);
     if (r != 0 || variant != 0) {
         return r;
     }
@@ -282,14 +311,31 @@ static bool next_row(struct json_iter *rows, const char *list, struct slice *row
 #define RATE_COLUMNS  "bounce_rate", "session_seconds"
 #define ENTRY_COLUMNS "value", "visitors", "amount"
 
-static bool has_rates(const struct field *list)
+static bool has_member(const struct field *list, const char *name)
 {
     const struct field *member = list->members;
 
-    while (member->name != NULL && strcmp(member->name, "bounce_rate") != 0) {
+    while (member->name != NULL && strcmp(member->name, name) != 0) {
         member++;
     }
     return member->name != NULL;
+}
+
+/* The statement's columns for the fields of that list's rows. */
+static const char *const *columns_of(const struct field *list)
+{
+    static const char *const counted[] = {ENTRY_COLUMNS, NULL};
+    static const char *const with_rates[] = {ENTRY_COLUMNS, RATE_COLUMNS, NULL};
+    static const char *const with_time[] = {"value", "session_count", "session_seconds", NULL};
+    static const char *const only_visitors[] = {"value", "visitors", NULL};
+
+    if (has_member(list, "bounce_rate")) {
+        return with_rates;
+    }
+    if (has_member(list, "seconds")) {
+        return with_time;
+    }
+    return has_member(list, "count") ? counted : only_visitors;
 }
 
 static void put_list(struct buf *out, const struct field *field, struct json_iter rows,
@@ -365,9 +411,7 @@ static int send_traffic(struct call *call, struct err *e)
             continue;
         }
         if (field->type == FIELD_OBJECTS) {
-            put_list(call->out, field, rows, field->name,
-                     has_rates(field) ? COLUMNS(ENTRY_COLUMNS, RATE_COLUMNS)
-                                      : COLUMNS(ENTRY_COLUMNS));
+            put_list(call->out, field, rows, field->name, columns_of(field));
         } else if (next_row(&rows, field->name, &row)) {
             jw_object(call->out, field->name);
             const struct field *series = analysis_put_columns(
@@ -403,9 +447,10 @@ static int send_traffic(struct call *call, struct err *e)
     FIELD(NUMBER, "bounce_rate", "The share of sessions with one view, no click and under ten "  \
           "seconds, from 0 to 1", .nullable = true),                                             \
     FIELD(NUMBER, "session_seconds", "The mean length of a session", .nullable = true)
+#define VALUE_FIELD    FIELD(TEXT, "value", "Can be passed as a filter, also if it was shortened")
+#define VISITOR_FIELDS VALUE_FIELD, FIELD(INT, "visitors", "Persons")
 #define ENTRY_FIELDS                                                             \
-    FIELD(TEXT, "value", "Can be passed as a filter, also if it was shortened"), \
-    FIELD(INT, "visitors", "Persons"),                                           \
+    VISITOR_FIELDS,                                                              \
     FIELD(INT, "count", "Views, events, or for entry and exit pages sessions")
 
 static const struct field point[] = {
@@ -418,7 +463,14 @@ static const struct field period[] = {
     FIELD(OBJECTS, "series", "Every interval", .members = point), RATE_FIELDS, {0}};
 static const struct field entry[] = {ENTRY_FIELDS, {0}};
 static const struct field rated[] = {ENTRY_FIELDS, RATE_FIELDS, {0}};
-static const struct field sizes[] = {LISTS(SIZE_FIELD) {0}};
+static const struct field timed[] = {
+    VALUE_FIELD,
+    FIELD(INT, "count", "Views that ended with the page's $pageleave or the session's next view"),
+    FIELD(NUMBER, "seconds", "Their mean length"), {0}};
+static const struct field neighbour[] = {
+    VISITOR_FIELDS, FIELD(INT, "count", "Moves between the two pages"), {0}};
+static const struct field live[] = {VISITOR_FIELDS, {0}};
+static const struct field sizes[] = {ALL_LISTS(SIZE_FIELD) {0}};
 
 const struct operation traffic_operations[] = {
     {.id = "get-traffic", .summary = "Show visitors, views, sessions and their top lists",
@@ -432,7 +484,8 @@ const struct operation traffic_operations[] = {
                      TOP_FIELD("Maximum rows of each list"), EXACT_FIELD, PERSON_FILTERS_FIELD,
                      MAX_AGE_FIELD,
                      FIELD(TEXTS, "lists", "The lists to include, by their names in the response; "
-                           "the default is all. With none, it has only the totals and series",
+                           "the default is all up to exit_pages. With none, it has only the totals "
+                           "and series",
                            .max = 100, .optional = true),
                      FIELD(BOOL, "approximate", "On a large site, allow a faster report whose "
                            "figures can be older and differ slightly; exact overrides this",
@@ -440,7 +493,7 @@ const struct operation traffic_operations[] = {
      .output = FIELDS(FIELD(OBJECT, "current", "The period", .members = period),
                       FIELD(OBJECT, "previous", "As many days before it, or the same part of the "
                             "months before", .members = period),
-                      LISTS(LIST_FIELD)
+                      ALL_LISTS(LIST_FIELD)
                       FIELD(INT, "live_visitors", "Visitors with an event in the last five "
                             "minutes, if the period is running", .nullable = true),
                       FIELD(TEXT, "hint", "Set if the filters match nothing, or if cookieless "

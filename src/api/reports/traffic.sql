@@ -22,6 +22,7 @@
 --                      visits, origins and entry_pages, so `entry_count` is the divisor of their rates.
 --   listed             Each group is repeated for every row that it counts in: `origins` for nine lists, and a group
 --                      with a slot for its period's total, its interval and its host.
+--                      traffic_views.sql adds the rows of its lists here.
 --   the result         A row for each list and value: list = 'referrers', value = 'Google', visitors = 1, amount = 2.
 --                      The periods are the lists 'current' and 'previous', in which k is 0 for the totals, or a slot.
 
@@ -81,6 +82,7 @@ all_sessions AS (
   WHERE device_type != '$crawler' AND {{profile is kept}} AND {{session may pass}}
   GROUP BY {{session}}),
 {{for filters}}
+{{steps of views}}
 
 -- `counted` groups the entries by period, kind, name and slot. Parts without views stay apart, and so do those that no
 -- person sent (`by_person` is 0).
@@ -135,7 +137,7 @@ SELECT list,
   -- The 1 is `recent`.
   max(has(people, cityHash64('$posthog_cookieless') + 1)) AS has_shared_id,
   count() OVER (PARTITION BY list) AS list_size
-FROM listed
+FROM {{rows of all lists}}
 WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item != ''{{and list is wanted}})
 GROUP BY list, item, k
 ORDER BY list, k, visitors DESC, amount DESC, item

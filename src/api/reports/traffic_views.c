@@ -1,0 +1,66 @@
+/* traffic_views.sql has the statements. */
+#include "api/reports/traffic_views.h"
+
+SQL_FILE(traffic_views_sql, "src/api/reports/traffic_views.sql");
+
+static bool wants_neighbours(const struct call *call)
+{
+    return traffic_wants(call, "next_pages") || traffic_wants(call, "previous_pages");
+}
+
+bool traffic_views_wanted(const struct call *call)
+{
+    return traffic_wants(call, "page_times") || wants_neighbours(call) ||
+           traffic_wants(call, "live_pages");
+}
+
+static int append(struct call *call, struct buf *out, const char *sql,
+                  const struct sql_value *values, struct err *e)
+{
+    struct slice text;
+
+    if (analysis_write(call, traffic_views_sql, sql, values, &text, e) != 0) {
+        return e->code;
+    }
+    buf_put_slice(out, text);
+    return out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query") : 0;
+}
+
+int traffic_views_write(struct call *call, const struct conditions *c, unsigned variant,
+                        struct view_lists *out, struct err *e)
+{
+    const struct analysis *a = call->state;
+    bool by_page = c->on[ON_PAGE].len != 0, by_host = c->on[ON_HOST].len != 0;
+    bool by_event = c->on[ON_EVENT].len != 0;
+    bool by_session = by_event || c->on[ON_ORIGIN].len != 0 || c->on[ON_ENDS].len != 0;
+    bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
+
+    if (!traffic_views_wanted(call)) {
+        buf_put_cstr(&out->rows, "listed");
+        return 0;
+    }
+    if (wants_neighbours(call) && !by_page) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "next_pages and previous_pages need the filter page, as in "
+                       "{\"page\":\"/pricing\"}");
+    }
+    const struct sql_value *values = SQL_VALUES(
+        {"page passes", "1", by_page ? &c->on[ON_PAGE] : NULL},
+        {"host passes", "1", by_host ? &c->on[ON_HOST] : NULL},
+        {"parts and excluded ones", .sql = a->report.kept_parts.len != 0 ? "all_parts" : "parts"},
+        {"session has the page",
+         .sql = many && by_page ? "{{among the sessions with the page}}" : "1"},
+        {"rows", .sql = "all_steps"},
+        {"steps of sessions", .sql = pauses ? "{{rows with sessions}}" : "all_steps"},
+        {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
+        {"sessions to count",
+         .sql = by_session || by_page || by_host ? "filtered_sessions" : "all_sessions"},
+        {"session is kept", .sql = by_event ? "events_pass" : "1"},
+        {"visit counts", .sql = by_session ? "{{among the visits that count}}" : "1"},
+        {"and page times", .sql = traffic_wants(call, "page_times") ? "{{page times}}" : ""},
+        {"and neighbours", .sql = wants_neighbours(call) ? "{{neighbours}}" : ""},
+        {"and live pages", .sql = traffic_wants(call, "live_pages") ? "{{live pages}}" : ""});
+    int r = append(call, &out->steps, "{{steps}}", values, e);
+
+    return r != 0 ? r : append(call, &out->rows, "{{all lists}}", values, e);
+}
