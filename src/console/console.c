@@ -26,6 +26,7 @@
     X(funnels, js) \
     X(history, js) \
     X(history_read, js) \
+    X(icons, js) \
     X(index, html) \
     X(keys, js) \
     X(layout, css) \
@@ -40,6 +41,8 @@
     X(pipeline_forms, js) \
     X(pipelines, js) \
     X(problems, js) \
+    X(project_list, js) \
+    X(project_tabs, js) \
     X(project_visitors, js) \
     X(projects, js) \
     X(quarantine, js) \
@@ -57,6 +60,12 @@
     X(shared, js) \
     X(timeline, js) \
     X(traffic, js) \
+    X(traffic_compare, js) \
+    X(traffic_details, js) \
+    X(traffic_lists, js) \
+    X(traffic_live, js) \
+    X(traffic_table, js) \
+    X(traffic_totals, js) \
     X(trend_examples, js) \
     X(trends, js)
 

@@ -1,7 +1,7 @@
 // The pages about a project's own data. Every expected number follows from the few events below.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MARKUP, audit, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, until } from './fixture.mjs';
+import { MARKUP, audit, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, signIn, until } from './fixture.mjs';
 
 export const WEEK = 'from=2025-03-24&to=2025-03-30'; // Berlin changes to summer time on its last day
 
@@ -150,6 +150,8 @@ export function analyticsTests() {
     await server.cli('wait');
     await open(`projects/blog?${WEEK}`);
     await metrics('4', '6', '4', '50%', '2m 0s', '11');
+    await shows(cells('Events'), ['purchase', '1', '2', '25%']);
+    await click('2 SDK events');
     await shows(cells('Events'), ['purchase', '1', '2', '25%', '$web_vitals', '2', '2', '50%', '$identify', '1', '1', '25%']);
     await click('Exit');
     await shows(cells('Exit pages'), ['/', '2', '2', '/café', '2', '2']);
@@ -295,7 +297,7 @@ export function analyticsTests() {
     const params = () => Object.fromEntries(new URLSearchParams(page.url().split('?')[1]));
     async function tab(name) {
       await follow(name);
-      await shows(page.locator('.tabs [aria-current]'), [name]);
+      await shows(page.locator('.tabs [aria-current=page]'), [name]);
     }
     await open('projects/site/trends?days=7&interval=hour&event=signup');
     await page.reload();
@@ -305,6 +307,7 @@ export function analyticsTests() {
     const funnel = page.url();
     await tab('Traffic');
     assert.deepEqual(params(), { days: '90' });
+    await follow('Manage');
     await tab('Keys');
     assert.deepEqual(params(), {});
     await tab('Funnels');
@@ -350,6 +353,7 @@ export function analyticsTests() {
     ] });
     await server.cli('wait');
     await open(`projects/store?${WEEK}`);
+    await click('1 SDK event');
     await shows(cells('Events'), ['signup', '2', '2', '40%', '$exception', '0', '1', '–']);
     assert.match(await downloaded('Download traffic chart CSV'), /\n"current","2025-03-24",5,5,5,[^]*\n"previous","2025-03-17",0,/);
     await click('signup');
@@ -512,8 +516,7 @@ export function analyticsTests() {
     await click('Cancel');
     await click('Sign out');
     await see('Or paste a service key');
-    await page.goto((await server.cli('console')).trim());
-    await see('Free disk space');
+    await signIn();
     await open('query/site');
     assert.equal(await editor.inputValue(), 'SELECT 2 -- unfinished');
     await page.goto(saved);

@@ -33,6 +33,11 @@ export const open = (route) => page.goto(`${server.url}/console/#/${route}`);
 export const see = (text, within = page) => within.getByText(text).first().waitFor();
 export const click = (name, within = page) => within.getByRole('button', { name, exact: true }).first().click();
 
+export async function signIn() {
+  await page.goto((await server.cli('console')).trim());
+  await see('Sign out');
+}
+
 export async function post(path, body) {
   const headers = { 'Content-Type': 'application/json' };
   const text = typeof body === 'string' ? body : JSON.stringify(body);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { WEEK, addFilter, choose, event, follow, shows, view } from './analytics.mjs';
-import { MARKUP, audit, click, dialog, downloaded, open, page, post, rowCount, rows, see, server } from './fixture.mjs';
+import { MARKUP, audit, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, signIn } from './fixture.mjs';
 
 const LONG = 'long '.repeat(200);
 const REVENUE = `projects/team/trends?event=paid&count=sum&of=amount&breakdown=partner&${WEEK}`;
@@ -189,8 +189,7 @@ export function peopleTests() {
     await click('Sign out');
     await see('Or paste a service key');
     assert.deepEqual(await page.context().cookies(), []);
-    await page.goto((await server.cli('console')).trim());
-    await see('Free disk space');
+    await signIn();
   });
 
   test('people: an action after the session has ended leaves no error behind', async () => {
@@ -200,8 +199,7 @@ export function peopleTests() {
     await page.context().clearCookies();
     await click('Download trend persons CSV');
     await see('Your session has ended');
-    await page.goto((await server.cli('console')).trim());
-    await see('Free disk space');
+    await signIn();
     assert.equal(await page.getByRole('button', { name: 'Dismiss' }).count(), 0);
   });
 }

@@ -4,7 +4,7 @@ import { after, afterEach, before, test } from 'node:test';
 import { HANG_MS } from '../../tests/clients/server.mjs';
 import { WEEK, addFilter, choose, event, follow, shows, view } from './analytics.mjs';
 import { exampleTests } from './examples.mjs';
-import { audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, until } from './fixture.mjs';
+import { audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, signIn, until } from './fixture.mjs';
 
 const REPORT = /\/(traffic|trend|funnel|retention|catalog)(\?|$)/;
 const visitors = (expected, within = page) => shows(within.locator('.metrics .value').first(), [String(expected)]);
@@ -39,10 +39,6 @@ async function send(batch, key = token) {
 async function arrive(route) {
   await page.goto('about:blank');
   await open(route);
-}
-async function signIn() {
-  await page.goto((await server.cli('console')).trim());
-  await see('Free disk space');
 }
 
 before(async () => {
@@ -112,7 +108,7 @@ test('Refresh, a change and signing out clear the memory, but a query does not',
   const route = `projects/site/traffic?${WEEK}`;
   const reopen = (expected) => requestsOf(async () => {
     await open(route);
-    await page.locator('.made time').waitFor();
+    await page.locator('.result > .footnote .made').waitFor();
     await visitors(expected);
   });
   await arrive(route);
@@ -131,7 +127,7 @@ test('Refresh, a change and signing out clear the memory, but a query does not',
   await see(/rows? in /);
   assert.equal(await reopen(4), 0);
 
-  await follow('Setup');
+  await follow('Manage');
   await addFilter('Add exclusion', 'Path', 'is', '/docs');
   await see('Path is /docs');
   assert.equal(await reopen(2), 1);
@@ -164,7 +160,6 @@ test('Details and the CSV have each row’s bounce rate and session length', asy
   await shows(dialog.locator('td'), ['news.example', '2', '3', '50%', '1m 30s', 'Direct or unknown', '2', '2', '100%', '0s']);
   await audit('details');
   await click('Close');
-  assert.equal(await card('Pages').getByRole('button', { name: 'Details' }).count(), 0);
   assert.equal(await downloaded('Download referrers CSV'), await server.cli('analyze', 'traffic', 'site', '--from', '2025-03-24',
     '--to', '2025-03-30', '--table', 'referrers', '--format', 'spreadsheet'));
   assert.match(await downloaded('Download pages CSV'), /^\ufeff"value","visitors","count"\n/);
@@ -320,7 +315,7 @@ test('the list of projects loads the visitors of visible rows, one at a time', a
   await wait(599);
   await reopen();
   await shows(cell('a3'), ['–']);
-  assert.deepEqual(requests.map(projectOf), ['a3'], 'only the failure is repeated');
+  assert.deepEqual(requests.map(projectOf), ['fresh', 'a2', 'a3'], 'only a failure and weeks without views are repeated');
 
   await follow('Overview');
   await wait(1);

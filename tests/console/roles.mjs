@@ -269,15 +269,15 @@ test('a key without a page is told so, and signs out', async () => {
   await heading('Sign in');
 });
 
-test("an administrator's key and link open the overview", async () => {
+test("an administrator's key and link open the projects, since one has events", async () => {
   await signIn('--instance', 'instance:admin');
-  await see('Free disk space');
+  await see('scans', rows);
   await click('Sign out');
   await heading('Sign in');
   await arrive((await server.cli('console')).trim());
-  await see('Free disk space');
-  await follow('Projects');
   await see('scans', rows);
+  await follow('Overview');
+  await see('Free disk space');
 });
 
 test('a manager shares the reports, and creates a webhook for one of its sources', async () => {

@@ -7,7 +7,7 @@ import { after, before, test } from 'node:test';
 import { analyticsTests } from './analytics.mjs';
 import { comparisonTests } from './comparisons.mjs';
 import {
-  MARKUP, audit, browser, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, until, work,
+  MARKUP, audit, browser, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, signIn, until, work,
 } from './fixture.mjs';
 import { historyTests } from './history.mjs';
 import { peopleTests } from './people.mjs';
@@ -107,7 +107,8 @@ test('the overview names problems and leads to their remedies', async () => {
   await post('/capture', `{"api_key":"${token}","event":"test","distinct_id":"a","properties":{"order":${LARGE}}}`);
   await capture('test', 'test');
   await open('projects');
-  await see('3 quarantined');
+  await see('3 quarantined', rows);
+  await page.getByRole('list', { name: 'Needs attention' }).getByRole('link', { name: 'Review events' }).waitFor();
   await audit('projects');
   await server.cli('sinks', 'pause', '--reason', MARKUP);
   await open('overview');
@@ -123,6 +124,7 @@ test('the overview names problems and leads to their remedies', async () => {
 
 test('quarantined events are corrected, deleted and retried', async () => {
   await see('user-1', rows);
+  await see('3 quarantined', page.getByRole('link', { name: /^Manage/ }));
   await audit('quarantine');
   await click('Correct');
   const editor = page.getByLabel('Event as JSON');
@@ -422,8 +424,7 @@ test('the files view says when delivery is off, and that a deletion waits', asyn
   await page.goto('about:blank');
   await server.stop();
   await server.start('--deliver', 'off');
-  await page.goto((await server.cli('console')).trim());
-  await see('Free disk space');
+  await signIn();
   await open('files');
   await see('new files are not listed, counted or delivered, and deletions wait');
   assert.equal(await page.getByText('Nothing is waiting').count(), 0);

@@ -93,11 +93,12 @@ export const footnote = ({ exclusions, delivery: { pending, quarantined = 0, err
   );
 
 /** @param {string} project @param {Json} result */
-const footLinks = (project, { sql }) =>
+const footLinks = (project, result) =>
   div(
     'row',
+    div('made muted', madeAt(result)),
     can('project:manage') && link('Exclusions and page groups', `projects/${project}/setup`),
-    sql && link('Open as SQL', withParams(`query/${project}`, { sql })),
+    result.sql && link('Open as SQL', withParams(`query/${project}`, { sql: result.sql })),
   );
 
 /**
@@ -124,17 +125,18 @@ export const sampleNote = ({ sample_share: share }, update) =>
  * @param {object} page
  * @param {string} page.operation
  * @param {(params: URLSearchParams) => Json} page.request Its fields other than the period and the filters.
+ * @param {(params: URLSearchParams) => Json} [page.unsaved] Further fields for `load`, which a saved report does not keep.
  * @param {Omit<Parameters<typeof askFilter>[2], 'title'>} page.filters
  * @param {typeof report} [page.load] Replaces the single request.
  * @param {() => Promise<unknown>} [page.reloadChoices] On Refresh, loads again what the controls offer.
  * @param {Content} [page.status] Shown in the toolbar.
+ * @param {(params: URLSearchParams, update: Update) => Element} [page.option] Shown before the period.
  * @param {(params: URLSearchParams, update: Update) => Content} [page.controls]
  * @param {(result: Json, params: URLSearchParams, update: Update, request: Json) => Content} page.render
  */
 export function analysis(signal, project, page) {
   const controls = div('stack');
   const output = div('stack result', lastResult(project, page.operation));
-  const made = div('made muted');
   let running = new AbortController();
   /** @type {{ body: string, result: Json } | undefined} */
   let latest;
@@ -168,7 +170,7 @@ export function analysis(signal, project, page) {
     try {
       if (fresh) await startAfresh(current);
       if (current.aborted) return;
-      const request = requestOf(params);
+      const request = { ...requestOf(params), ...page.unsaved?.(params) };
       const body = JSON.stringify(request);
       const result =
         latest?.body === body
@@ -176,7 +178,6 @@ export function analysis(signal, project, page) {
           : await (page.load ?? report)(project, page.operation, request, current);
       if (current.aborted) return;
       latest = { body, result };
-      replace(made, madeAt(result));
       redraw(
         output,
         sampleNote(result, update),
@@ -189,7 +190,6 @@ export function analysis(signal, project, page) {
         timer = setTimeout(() => signal.aborted || load(true, true), WAITING_REFRESH_MS);
     } catch (error) {
       if (current.aborted) return;
-      replace(made);
       replace(
         output,
         failure(error, () => load(true)),
@@ -208,6 +208,7 @@ export function analysis(signal, project, page) {
         (filter) => update(filterAddition(params, filter)),
       );
     const picker = periodPicker(signal, project, params, update);
+    if (page.option) picker.prepend(page.option(params, update));
     picker.append(
       named(
         'refresh',
@@ -236,7 +237,6 @@ export function analysis(signal, project, page) {
           named('filter', button('Add filter', addFilter)),
           filterChips(filtersIn(params, 'filter', 'person'), page.filters.labels, update),
           page.status,
-          made,
         ),
         picker,
       ),

@@ -205,6 +205,26 @@ export function intervalChart(starts, interval, counts, unfinished, format) {
   return div('tall', plot({ xs, labels, series, least: format ? 0 : 2, unfinished, axis, format }));
 }
 
+/** A small line without axes, whose last value is still growing. @param {string} name @param {number[]} values */
+export function sparkline(name, values) {
+  const [last, most] = [values.length - 1, Math.max(1, ...values)];
+  const points = values.map((value, at) => `${(100 * at) / last} ${100 - (100 * value) / most}`);
+  const finished = `M${points.slice(0, -1).join('L')}`;
+  return svg(
+    'svg',
+    {
+      class: 'sparkline series-0',
+      viewBox: '0 0 100 100',
+      preserveAspectRatio: 'none',
+      role: 'img',
+      'aria-label': `${name}: ${values.join(', ')}`,
+    },
+    svg('path', { class: 'area', d: `${finished}V100H0Z` }),
+    svg('path', { class: 'line', d: finished }),
+    svg('path', { class: 'line unfinished', d: `M${points.slice(-2).join('L')}` }),
+  );
+}
+
 /** A bar that fills part of its box. @param {number} share From 0 to 1. @param {number} [start] */
 export const bar = (share, start = 0) =>
   svg(

@@ -1,5 +1,5 @@
 // Downloads the rows of a report. The rules are those of the format `spreadsheet` (base/spreadsheet.c).
-import { button, download } from './components.js';
+import { button, download, named } from './components.js';
 import { routeParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -50,6 +50,8 @@ export function csvButton(name, rows, label = 'CSV') {
   }
   return (
     (!Array.isArray(rows) || rows.length > 0) &&
-    Object.assign(button(label, save, 'switch csv'), { ariaLabel: `Download ${name} CSV` })
+    Object.assign(named(`${name} CSV`, button(label, save, 'switch csv')), {
+      ariaLabel: `Download ${name} CSV`,
+    })
   );
 }

@@ -29,8 +29,10 @@ export function closeDialog() {
 /** @param {string} title @param {Content} content @param {Content[]} actions */
 export function showDetails(title, content, ...actions) {
   const close = button('Close', closeDialog);
-  open(title, div('stack', content, div('row end', ...actions, close))).scrollTo(0, 0);
+  const dialog = open(title, div('stack', content, div('row end', ...actions, close)));
+  dialog.scrollTo(0, 0);
   close.focus({ preventScroll: true });
+  return dialog;
 }
 
 /**

@@ -124,7 +124,7 @@ export function pagedList(signal, { load, render, whenEmpty, forDownload, refres
       const flat = async () =>
         ((await forDownload?.(result.rows)) ?? result.rows).map(withJsonCells);
       const csv = div(
-        'row end',
+        'row end list-foot',
         div('muted', 'This page'),
         csvButton(`${routePath().split('/').pop()} page ${page + 1}`, flat),
       );

@@ -1,6 +1,7 @@
 // The entry point: sign-in, navigation, and the view that the URL's fragment names.
 import {
   TOKEN_KEY,
+  api,
   caller,
   can,
   isShared,
@@ -28,7 +29,8 @@ import { filesView } from './files.js';
 import { capitalize } from './format.js';
 import { historyView } from './history.js';
 import { overviewView } from './overview.js';
-import { forgetChoices, projectsView } from './projects.js';
+import { forgetChoices } from './project_tabs.js';
+import { projectsView } from './projects.js';
 import { queryView } from './query.js';
 import { routePath } from './route.js';
 import { sharedView } from './shared.js';
@@ -38,16 +40,16 @@ import { sharedView } from './shared.js';
 /** @type {{ name: string, view: View, allowed: () => boolean, icon: string }[]} */
 const SECTIONS = [
   {
-    name: 'overview',
-    view: overviewView,
-    allowed: () => can('instance:admin'),
-    icon: 'M2 10h4l2-6 4 12 2-6h4',
-  },
-  {
     name: 'projects',
     view: projectsView,
     allowed: () => can('instance:admin') || caller.project !== null,
     icon: 'M3 3h5v5H3zM12 3h5v5h-5zM3 12h5v5H3zM12 12h5v5h-5z',
+  },
+  {
+    name: 'overview',
+    view: overviewView,
+    allowed: () => can('instance:admin'),
+    icon: 'M2 10h4l2-6 4 12 2-6h4',
   },
   {
     name: 'query',
@@ -159,8 +161,20 @@ const unavailableView = async () => [
   ),
 ];
 
-/** A project has only its Setup tab for a key that just reads the history. */
-function startSection() {
+/** @param {AbortSignal} signal */
+async function anyProjectHasEvents(signal) {
+  // The overview shows why this failed.
+  const { projects } = await api('/api/v1/activity', { signal }).catch(() => ({ projects: [] }));
+  return projects.some(
+    (/** @type {import('./api.js').Json} */ { delivery }) =>
+      delivery.last_success || delivery.pending,
+  );
+}
+
+/** @param {AbortSignal} signal */
+async function startSection(signal) {
+  if (can('instance:admin')) return (await anyProjectHasEvents(signal)) ? 'projects' : 'overview';
+  // A project has only its Setup tab for a key that just reads the history.
   const usesProject = can('query:read', 'events:read', 'deliveries:read', 'project:manage');
   if (can('history:read') && !usesProject) return 'history';
   return SECTIONS.find(({ allowed }) => allowed())?.name;
@@ -168,8 +182,10 @@ function startSection() {
 
 /** @param {AbortSignal} signal */
 async function showView(signal) {
-  const [name, ...path] = routePath().slice(2).split('/');
-  const section = SECTIONS.find((each) => each.allowed() && each.name === (name || startSection()));
+  const [named, ...path] = routePath().slice(2).split('/');
+  const name = named || (await startSection(signal));
+  if (signal.aborted) return;
+  const section = SECTIONS.find((each) => each.allowed() && each.name === name);
   const view = isShared ? sharedView : (section?.view ?? unavailableView);
   const main = h('main', { tabindex: -1 }, loading());
   replace(
@@ -184,9 +200,8 @@ async function showView(signal) {
   } catch (error) {
     replace(main, pageHeader(capitalize(section?.name ?? ''), ''), failure(error, route));
   }
-  main
-    .querySelector('.tabs [aria-current]')
-    ?.scrollIntoView({ block: 'nearest', inline: 'center' });
+  for (const tab of main.querySelectorAll('.tabs [aria-current]'))
+    tab.scrollIntoView({ block: 'nearest', inline: 'center' });
   if (!signal.aborted) document.title = `${main.querySelector('h1')?.textContent} · Tallyman`;
 }
 

@@ -1,7 +1,7 @@
 // A report's period: its parameters in the URL, and the controls that choose it.
 import { named, select, textField, toastError } from './components.js';
 import { ask } from './dialog.js';
-import { div } from './dom.js';
+import { div, h } from './dom.js';
 import { report } from './reports.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -13,6 +13,7 @@ const RANGES = [
   ['1', 'Today'],
   ['yesterday', 'Yesterday'],
   ['7', 'Last 7 days'],
+  ['28', 'Last 28 days'],
   ['30', 'Last 30 days'],
   ['90', 'Last 90 days'],
   ['365', 'Last 365 days'],
@@ -54,7 +55,74 @@ export function period(params) {
   const [name, from] = [params.get('range') ?? '', params.get('from')];
   if (API_RANGES.has(name)) return { range: API_RANGES.get(name), timezone };
   const to = ['all', 'since'].includes(name) ? todayIn(timezone) : params.get('to');
-  return from && to ? { from, to, timezone } : { days: Number(params.get('days') ?? 30), timezone };
+  if (from && to) return { from, to, timezone };
+  return { days: Number(params.get('days') ?? 30), to: to ?? undefined, timezone };
+}
+
+/** Empty for a day that is not valid, which the server then reports. @param {number} ms */
+const dayAt = (ms) => new Date(ms).toJSON()?.slice(0, 10) ?? '';
+
+/** @param {string} day @param {number} days */
+export const addDays = (day, days) => dayAt(Date.parse(day) + days * DAY_MS);
+
+/** The first day of a month, counted from that of `day`. @param {string} day @param {number} [months] */
+const monthStart = (day, months = 0) =>
+  dayAt(Date.UTC(Number(day.slice(0, 4)), Number(day.slice(5, 7)) - 1 + months));
+
+/** The first and last day of the period in the URL, by the browser's clock. @param {URLSearchParams} params */
+export function daysOf(params) {
+  const { range, from, to, days = 1, timezone } = period(params);
+  const today = todayIn(timezone);
+  if (range === 'this_month') return { first: monthStart(today), last: today, today };
+  if (range === 'last_month')
+    return { first: monthStart(today, -1), last: addDays(monthStart(today), -1), today };
+  const last = range === 'yesterday' ? addDays(today, -1) : (to ?? today);
+  return { first: from ?? addDays(last, 1 - days), last, today };
+}
+
+/**
+ * The parameters of the period before or after: as many months if it has whole months, and else as
+ * many days. A step that reaches today gives a period that moves with the current day.
+ * @param {URLSearchParams} params @param {1 | -1} direction @returns {Record<string, string>}
+ */
+function stepped(params, direction) {
+  const { first, last, today } = daysOf(params);
+  const { range, from } = period(params);
+  const inMonths = from && first.endsWith('-01') && addDays(last, 1).endsWith('-01');
+  if (inMonths || range?.endsWith('month')) {
+    const months = Math.round(
+      (Date.parse(monthStart(last, 1)) - Date.parse(first)) / DAY_MS / 30.44,
+    );
+    const start = monthStart(first, direction * months);
+    if (months === 1 && start === monthStart(today)) return { range: 'month' };
+    return { from: start, to: addDays(monthStart(start, months), -1) };
+  }
+  const days = (Date.parse(last) - Date.parse(first)) / DAY_MS + 1;
+  const to = addDays(last, direction * days);
+  return { days: String(days), to: to < today ? to : '' };
+}
+
+/** @param {URLSearchParams} params @param {1 | -1} direction @param {import('./analysis.js').Update} update */
+function stepButton(params, direction, update) {
+  const { last, today } = daysOf(params);
+  const isOpen = ['all', 'since'].includes(params.get('range') ?? '');
+  const enabled = !isOpen && (direction < 0 || last < today);
+  const label = direction < 0 ? 'Previous period' : 'Next period';
+  const interval = params.get('interval') ?? '';
+  return named(
+    label,
+    h(
+      'button',
+      {
+        type: 'button',
+        title: label,
+        'aria-label': label,
+        'aria-disabled': String(!enabled),
+        onclick: () => enabled && update({ ...NO_PERIOD, interval, ...stepped(params, direction) }),
+      },
+      direction < 0 ? '‹' : '›',
+    ),
+  );
 }
 
 /** The reverse of period, for any request of the API. @param {Json} request */
@@ -62,7 +130,7 @@ export function periodParams({ range, from, to, days = 30 }) {
   if (range) return { range: [...API_RANGES].find(([, name]) => name === range)?.[0] };
   if (!to) return from ? { range: 'since', from } : { days };
   return {
-    from: from ?? new Date(Date.parse(to) - (days - 1) * DAY_MS).toISOString().slice(0, 10),
+    from: from ?? addDays(to, 1 - days),
     to,
   };
 }
@@ -136,12 +204,13 @@ export function periodPicker(signal, project, params, update) {
   async function choose(value, control) {
     if (value === 'custom') {
       control.value = current;
+      const { first, last } = daysOf(params);
       ask(
         { title: 'Custom period', confirm: 'Apply', action },
         div(
           'pair',
-          textField('First day', 'from', { type: 'date', required: true, value: from }),
-          textField('Last day', 'to', { type: 'date', required: true, value: to }),
+          textField('First day', 'from', { type: 'date', required: true, value: first }),
+          textField('Last day', 'to', { type: 'date', required: true, value: last }),
         ),
       );
     } else if (value === 'all') {
@@ -153,7 +222,7 @@ export function periodPicker(signal, project, params, update) {
     }
   }
   const ranges = new Map(RANGES);
-  const current = days === undefined ? (params.get('range') ?? 'dates') : String(days);
+  const current = days === undefined || to ? (params.get('range') ?? 'dates') : String(days);
   if (!ranges.has(current)) ranges.set(current, periodLabel({ from, to, days }));
   const range = select([...ranges, ['custom', 'Custom…']], current, (value, control) =>
     choose(value, control).catch((error) => {
@@ -168,5 +237,14 @@ export function periodPicker(signal, project, params, update) {
   );
   range.ariaLabel = 'Period';
   zone.ariaLabel = 'Time zone';
-  return div('row', zone.length > 1 && named('zone', zone), named('period', range));
+  return div(
+    'row',
+    zone.length > 1 && named('zone', zone),
+    div(
+      'stepper',
+      stepButton(params, -1, update),
+      named('period', range),
+      stepButton(params, 1, update),
+    ),
+  );
 }

@@ -31,11 +31,12 @@ const resume = () =>
     ),
   );
 
-/** @param {Json} problem */
-function actionFor({ code, subject }) {
+/** @param {Json} problem @param {string} [here] */
+function actionFor({ code, subject }, here) {
   if (code === 'deliveries_paused') return can('instance:admin') && button('Resume', resume);
-  const page = PAGES.get(code);
-  return page && link(page[0], page[1].replace('*', subject), 'button');
+  const [label, pattern] = PAGES.get(code) ?? [];
+  const route = pattern?.replace('*', subject);
+  return route && route !== here && link(label, route, 'button');
 }
 
 /** @param {Json} problem */
@@ -47,8 +48,8 @@ export const concernsFiles = ({ code, subject }) =>
 export const concernsProject = ({ code, subject }, project) =>
   subject === project && !/^(backup|child|engine|store)_/.test(code);
 
-/** @param {Json[]} problems */
-export const problemList = (problems) =>
+/** @param {Json[]} problems @param {string} [here] The route of the open page, which needs no link. */
+export const problemList = (problems, here) =>
   h(
     'ul',
     { class: 'card problems', 'aria-label': 'Needs attention' },
@@ -63,7 +64,7 @@ export const problemList = (problems) =>
           detail && h('p', { class: 'detail' }, detail),
           h('p', { class: 'muted' }, prose(remedy)),
         ),
-        actionFor(problem),
+        actionFor(problem, here),
       );
     }),
   );

@@ -1,11 +1,12 @@
 // The column of the list of projects that shows each site's visitors of the last seven days.
+import { sparkline } from './chart.js';
 import { link } from './components.js';
 import { div, h, patch } from './dom.js';
 import { errorText, fitted, percent } from './format.js';
 import { memory } from './memory.js';
 import { localZone } from './period.js';
 import { freshReport } from './reports.js';
-import { change } from './traffic.js';
+import { change } from './traffic_totals.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -28,7 +29,7 @@ const loadWeek = (project, signal) =>
     const fields = { days: DAYS, timezone: zoneOf(project), limit: 1 };
     const result = await freshReport(project.id, 'traffic', fields, signal);
     const { current, previous, sample_share: share } = result;
-    return { value: { current, previous, share }, keep: true };
+    return { value: { current, previous, share }, keep: current.views + previous.views > 0 };
   });
 
 /** @param {string} reason */
@@ -45,7 +46,8 @@ function figure(id, week) {
     `projects/${id}/traffic?days=${DAYS}`,
   );
   if (sampled) visitors.title = `Estimated from a sample of ${percent(share, 1)} of persons`;
-  return [visitors, change('visitors', week)];
+  const days = current.series.map((/** @type {Json} */ day) => day.visitors);
+  return [visitors, change('visitors', week), sparkline('Visitors per day', days)];
 }
 
 /** @param {Element} element */
@@ -59,17 +61,17 @@ function isVisible(element) {
  * @param {AbortSignal} signal @returns {import('./components.js').Column}
  */
 export function visitorsColumn(signal) {
-  /** The rows that have events, by ID. @type {Map<string, Json>} */
+  /** The rows by ID. @type {Map<string, Json>} */
   const projects = new Map();
-  /** A failed report is not repeated until the list is opened again. @type {Map<string, string>} */
-  const failures = new Map();
+  /** Failures and weeks without views, which are kept only until the list is left. @type {Map<string, Json>} */
+  const passing = new Map();
   let loading = false;
 
   /** @param {Json} project */
   function content(project) {
-    const [week, failure] = [weeks.recall(keyOf(project)), failures.get(project.id)];
-    if (week) return figure(project.id, week);
-    return failure ? dash(failure) : h('span', { class: 'muted pending', title: 'Loading' }, '…');
+    const week = weeks.recall(keyOf(project)) ?? passing.get(project.id);
+    if (!week) return h('span', { class: 'muted pending', title: 'Loading' }, '…');
+    return week.failure ? dash(week.failure) : figure(project.id, week);
   }
 
   async function loadVisible() {
@@ -78,7 +80,8 @@ export function visitorsColumn(signal) {
     const project = projects.get(cell?.getAttribute('data-visitors') ?? '');
     if (!cell || !project) return;
     loading = true;
-    await loadWeek(project, signal).catch((error) => failures.set(project.id, errorText(error)));
+    const week = await loadWeek(project, signal).catch((error) => ({ failure: errorText(error) }));
+    if (!weeks.recall(keyOf(project))) passing.set(project.id, week);
     loading = false;
     patch(cell, content(project));
     schedule();
@@ -89,10 +92,9 @@ export function visitorsColumn(signal) {
 
   /** @param {Json} project */
   function draw(project) {
-    if (!project.last_success) return dash('No events yet');
     projects.set(project.id, project);
     schedule();
-    const cell = div('', content(project));
+    const cell = div('', project.last_success ? content(project) : dash('No events yet'));
     cell.dataset.visitors = project.id;
     return cell;
   }

@@ -13,6 +13,22 @@ const REMEMBERED_MS = 60000;
 /** @type {ReturnType<typeof memory<Json>>} */
 const recent = memory(REMEMBERED_MAX, REMEMBERED_MS);
 
+/** Each project's progress of delivery, from the latest response that had it. @type {Map<string, Json>} */
+export const deliveries = new Map();
+
+/** @param {string} project @param {Json} response */
+function noteDelivery(project, { delivery }) {
+  deliveries.set(project, delivery);
+  dispatchEvent(new Event('deliverychange'));
+}
+
+/** @param {string} project @param {AbortSignal} signal */
+export async function projectStatus(project, signal) {
+  const status = await api(`${projectPath(project)}/status`, { signal });
+  noteDelivery(project, status);
+  return status;
+}
+
 /** @param {string} project @param {string} name @param {Json} fields @param {AbortSignal} signal */
 async function send(project, name, fields, signal) {
   const response = await request(`${projectPath(project)}/${name}`, {
@@ -23,6 +39,7 @@ async function send(project, name, fields, signal) {
   });
   /** @type {Json} */
   const value = await response.json();
+  noteDelivery(project, value);
   // Both times are the server's, because the browser's clock may be wrong.
   const ageMs = Date.parse(response.headers.get('Date') ?? '') - parseTime(value.made_at);
   // A project that waits for its first event must show it at once.
@@ -39,6 +56,25 @@ export const report = (project, name, fields, signal) =>
 /** A report that bypasses the page's memory. @type {typeof report} */
 export const freshReport = async (project, name, fields, signal) =>
   (await send(project, name, fields, signal)).value;
+
+/**
+ * A traffic report that may be up to a minute old. Its `sources` has, for each of `lists`, the
+ * response with that list. Only the lists that are not remembered are requested.
+ * @param {string} project @param {Json} fields @param {string[]} lists @param {AbortSignal} signal
+ * @returns {Promise<Json>}
+ */
+export async function trafficReport(project, fields, lists, signal) {
+  /** @param {string[]} names */
+  async function load(names) {
+    const sent = await send(project, 'traffic', fields, signal); // LISTS
+    const sources = Object.fromEntries(names.map((name) => [name, sent.value]));
+    return { ...sent, value: { ...sent.value, sources } };
+  }
+  const known = await recent.get(JSON.stringify([project, 'lists', fields]), () => load(lists));
+  const missing = lists.filter((name) => !known.sources[name]);
+  if (missing.length > 0) Object.assign(known.sources, (await load(missing)).value.sources);
+  return known;
+}
 
 /** The catalog of events, up to a minute old. @param {string} project @param {number} days @param {AbortSignal} signal */
 export const eventCatalog = (project, days, signal) =>

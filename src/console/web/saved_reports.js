@@ -13,7 +13,8 @@ import { periodLabel } from './period.js';
 import { report } from './reports.js';
 import { cohortCards } from './retention.js';
 import { reopen, reportsPath } from './saved.js';
-import { LABELS, overTime } from './traffic.js';
+import { LABELS } from './traffic_lists.js';
+import { overTime } from './traffic_totals.js';
 import { loadTrend, rankOf, trendCards } from './trends.js';
 
 /** @typedef {import('./api.js').Json} Json */

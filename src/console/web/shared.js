@@ -2,7 +2,8 @@
 import { caller, loadCaller, sharedKey } from './api.js';
 import { empty, failure, pageHeader } from './components.js';
 import { div } from './dom.js';
-import { REPORT_TABS, tabbed } from './projects.js';
+import { tabbed } from './project_tabs.js';
+import { REPORT_TABS } from './projects.js';
 
 /** @param {string} reason */
 const unusable = (reason) => [

@@ -34,3 +34,7 @@ def test_each_role_uses_its_first_page(workdir):
 def test_reports_are_remembered_shared_and_usable_by_keyboard(workdir):
     subprocess.run([ROOT / "scripts/sdk"], check=True, timeout=HANG_SECONDS)
     run_in_chromium(workdir, "reports.mjs", POSTHOG_JS=str(ROOT / "build/posthog-js"))
+
+
+def test_traffic_is_compared_and_explored(workdir):
+    run_in_chromium(workdir, "traffic.mjs")

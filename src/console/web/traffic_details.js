@@ -1,0 +1,91 @@
+// The dialog with all loaded rows of a traffic list, which can be sorted and searched.
+import { named } from './components.js';
+import { showDetails } from './dialog.js';
+import { div, h, replace } from './dom.js';
+import { valueLabel } from './filters.js';
+import { count, number } from './format.js';
+import { redraw } from './redraw.js';
+import { headingCell, rankingTable } from './traffic_table.js';
+
+/** @typedef {import('./api.js').Json} Json */
+/** @typedef {import('./traffic_table.js').Ranking} Ranking */
+/** @typedef {{ field: string, ascending: boolean }} Order */
+
+const COLLATOR = new Intl.Collator('en', { numeric: true });
+
+/** Rows without the figure come last in both directions. @param {Json[]} rows @param {string} filter @param {Order} order */
+function sorted(rows, filter, { field, ascending }) {
+  /** @type {(a: Json, b: Json) => number} */
+  const compare =
+    field === 'value'
+      ? (a, b) => COLLATOR.compare(valueLabel(filter, a.value), valueLabel(filter, b.value))
+      : (a, b) => a[field] - b[field];
+  return [
+    ...rows
+      .filter((row) => row[field] != null)
+      .sort((a, b) => (ascending ? compare(a, b) : compare(b, a))),
+    ...rows.filter((row) => row[field] == null),
+  ];
+}
+
+/**
+ * @param {string} title @param {Ranking} ranking
+ * @param {number} total The length of the list before it was cut.
+ * @param {import('./dom.js').Content[]} notes
+ */
+export function openDetails(title, ranking, total, ...notes) {
+  const { filter, rows } = ranking;
+  /** @type {Order | undefined} */
+  let order;
+  const table = h('div', { class: 'table', tabindex: 0 });
+  const found = h('div', { class: 'muted', role: 'status' });
+  const search = h('input', {
+    type: 'search',
+    placeholder: 'Search',
+    'aria-label': `Search ${title.toLowerCase()}`,
+    autocapitalize: 'off',
+    oninput: draw,
+  });
+
+  /** @param {string} field */
+  function sortBy(field) {
+    order = { field, ascending: order?.field === field ? !order.ascending : field === 'value' };
+    draw();
+  }
+
+  /** @param {import('./traffic_table.js').Column} column @param {number} index */
+  function sortingCell(column, index) {
+    const { field, heading } = column;
+    const control = h('button', { type: 'button', onclick: () => sortBy(field) }, heading);
+    const cell = headingCell(column, index, named(`sort ${field}`, control));
+    if (order?.field === field) cell.ariaSort = order.ascending ? 'ascending' : 'descending';
+    return cell;
+  }
+
+  function draw() {
+    const text = search.value.trim().toLowerCase();
+    const matches = rows.filter(({ value }) =>
+      [value, valueLabel(filter, value)].some((each) => each.toLowerCase().includes(text)),
+    );
+    const shown = order ? sorted(matches, filter, order) : matches;
+    redraw(table, rankingTable(ranking, shown, sortingCell));
+    replace(found, `${text ? `${number(shown.length)} of ` : ''}${count(rows.length, 'row')}`);
+  }
+
+  draw();
+  const dialog = showDetails(
+    title,
+    div(
+      'stack details',
+      div('toolbar', search, found),
+      total > rows.length &&
+        div(
+          'muted',
+          `Only the top ${rows.length} of ${count(total, 'row')} are listed, sorted and searched. A filter finds the others.`,
+        ),
+      table,
+      ...notes,
+    ),
+  );
+  return { dialog, draw };
+}

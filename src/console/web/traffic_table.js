@@ -1,0 +1,87 @@
+// The table of a traffic list: a bar and a value that filters on a click, and columns of figures.
+import { bar } from './chart.js';
+import { named } from './components.js';
+import { closeDialog } from './dialog.js';
+import { h } from './dom.js';
+import { filterChange, valueLabel } from './filters.js';
+import { fitted } from './format.js';
+import { iconOf } from './icons.js';
+
+/** @typedef {import('./api.js').Json} Json */
+/** @typedef {import('./dom.js').Content} Content */
+/** @typedef {{ field: string, heading: string, cell?: (row: Json) => Content }} Column Without `cell`, it is a count. */
+/**
+ * @typedef {object} Ranking
+ * @property {string} filter The filter that a click on a value sets.
+ * @property {Column[]} columns The first is that of the values.
+ * @property {Json[]} rows
+ * @property {import('./analysis.js').Update} update
+ */
+
+/** @param {Column} column @param {number} index @param {Content} [content] */
+export const headingCell = ({ heading }, index, content = heading) =>
+  h('th', { class: index > 0 && 'number' }, content);
+
+/**
+ * @param {Ranking} ranking @param {Json[]} shown Some of its rows.
+ * @param {(column: Column, index: number) => Element} [heading]
+ */
+export function rankingTable({ filter, columns, update }, shown, heading = headingCell) {
+  const most = Math.max(1, ...shown.map(({ visitors }) => visitors));
+  /** @param {string} value */
+  function choose(value) {
+    closeDialog();
+    update(filterChange({ scope: 'filter', name: filter, operator: 'is', values: [value] }));
+  }
+  /** @param {Json} row */
+  const valueCell = ({ value, visitors }) =>
+    h(
+      'td',
+      {},
+      bar(visitors / most),
+      named(
+        `${columns[0].heading} ${value}`,
+        h(
+          'button',
+          { type: 'button', title: value, onclick: () => choose(value) },
+          iconOf(filter, value),
+          valueLabel(filter, value),
+        ),
+      ),
+    );
+  /** @param {Json} row @param {Column} column */
+  const figureCell = (row, { field, cell }) =>
+    h(
+      'td',
+      { class: field === 'count' ? 'number muted' : 'number' },
+      cell ? cell(row) : fitted(row[field]),
+    );
+  const [, ...figures] = columns;
+  const table = h(
+    'table',
+    { class: 'ranking' },
+    h(
+      'thead',
+      {},
+      h(
+        'tr',
+        {},
+        columns.map((column, index) => heading(column, index)),
+      ),
+    ),
+    h(
+      'tbody',
+      {},
+      shown.map((row) =>
+        h(
+          'tr',
+          {},
+          valueCell(row),
+          figures.map((column) => figureCell(row, column)),
+        ),
+      ),
+    ),
+  );
+  table.style.setProperty('--figures', String(figures.length));
+  return table;
+}

@@ -1,0 +1,130 @@
+// Traffic's totals, each with its change, and the chart of one of them.
+import { intervalChart } from './chart.js';
+import { named } from './components.js';
+import { csvButton } from './csv.js';
+import { div, h } from './dom.js';
+import { compact, fitted, intervalLabel, number, seconds } from './format.js';
+import { currentInterval, intervalOf } from './period.js';
+
+/** @typedef {import('./api.js').Json} Json */
+/** @typedef {import('./analysis.js').Update} Update */
+
+/** @type {Record<string, { label: string, format?: (value: number) => string }>} */
+export const METRICS = {
+  visitors: { label: 'Visitors' },
+  persons: { label: 'Persons' },
+  views: { label: 'Views' },
+  sessions: { label: 'Sessions' },
+  bounce_rate: { label: 'Bounce rate', format: (share) => `${Math.round(100 * share)}%` },
+  session_seconds: { label: 'Session length', format: seconds },
+  events: { label: 'Events' },
+};
+
+/** @param {string} name @param {number | null} value */
+export const metricText = (name, value) =>
+  value === null ? '–' : (METRICS[name].format ?? fitted)(value);
+
+/** @param {Json} period */
+const dates = ({ from, to }) =>
+  [...new Set([from, to])].map((day) => intervalLabel(day, 'day', true)).join(' – ');
+
+/** @param {number} change @param {string} unit @param {boolean} [lessIsBetter] */
+export function signedChange(change, unit, lessIsBetter = false) {
+  const [arrow, tone] = change
+    ? [change > 0 ? '↑ ' : '↓ ', change > 0 === lessIsBetter ? 'bad' : 'good']
+    : ['', 'neutral'];
+  return h('span', { class: `change ${tone}` }, `${arrow}${number(Math.abs(change))}${unit}`);
+}
+
+/** A bounce rate changes by percentage points, and is better when it falls. @param {string} name @param {Json} result */
+export function change(name, { current, previous }) {
+  const [now, before] = [current[name], previous[name]];
+  const { format } = METRICS[name];
+  const rate = name === 'bounce_rate';
+  if (now === null) return div('muted', 'No sessions');
+  if (before === null || (!before && !rate))
+    return div('muted', now === before ? 'No change' : 'None before');
+  const rounded = rate
+    ? Math.round(100 * now) - Math.round(100 * before)
+    : Math.round((100 * (now - before)) / before);
+  return h(
+    'div',
+    {
+      class: 'muted',
+      title: `${(format ?? number)(before)} from ${previous.from} to ${previous.until ?? previous.to}`,
+    },
+    signedChange(rounded, rate ? ' pt' : '%', rate),
+    ` from ${(format ?? compact)(before)}`,
+  );
+}
+
+/** @param {Json} result @param {URLSearchParams} params @param {Update} update */
+export function overTime(result, params, update) {
+  const { current, previous } = result;
+  const metrics =
+    current.views || previous.views
+      ? ['visitors', 'views', 'sessions', 'bounce_rate', 'session_seconds', 'events']
+      : ['persons', 'events'];
+  const points = ['current', 'previous'].flatMap((name) =>
+    result[name].series.map((/** @type {Json} */ point) => ({ period: name, ...point })),
+  );
+  const metric = metrics.find((name) => name === params.get('metric')) ?? metrics[0];
+  const interval = intervalOf(params);
+  /** @type {Json[][]} */
+  const [now, before] = [current.series, previous.series.slice(0, current.series.length)];
+  const starts = now.map(({ start }) => start);
+  const [lastDay, lastTime] = previous.until?.split(' ') ?? [];
+  const until = lastDay
+    ? `, until ${lastDay === previous.to ? '' : `${intervalLabel(lastDay, 'day', true)} `}${lastTime.slice(0, 5)}`
+    : '';
+  const year = result.isYearBefore ? `, ${previous.to.slice(0, 4)}` : '';
+  const series = [
+    {
+      name: `${METRICS[metric].label}, ${dates(current)}`,
+      values: now.map((point) => point[metric] ?? NaN),
+    },
+    {
+      name: dates(previous) + year + until,
+      values: before.map((point) => point[metric] ?? NaN),
+      labels: before.map(({ start }) => intervalLabel(start, interval)),
+    },
+  ];
+  return div(
+    'card',
+    div(
+      'metrics',
+      metrics.map((name) =>
+        named(
+          name,
+          h(
+            'button',
+            {
+              type: 'button',
+              'aria-pressed': String(name === metric),
+              onclick: () => update({ metric: name }),
+            },
+            div('label', METRICS[name].label),
+            h(
+              'div',
+              { class: 'value', title: current[name] >= 1e6 && number(current[name]) },
+              metricText(name, current[name]),
+            ),
+            params.get('range') !== 'all' && change(name, result),
+          ),
+        ),
+      ),
+    ),
+    intervalChart(
+      starts,
+      interval,
+      series.slice(0, previous[metric] ? 2 : 1),
+      result.earlier ? -1 : currentInterval(starts, params),
+      METRICS[metric].format,
+    ),
+    div(
+      'row end downloads',
+      csvButton('traffic chart', points, 'Chart CSV'),
+      csvButton('traffic totals', [current, previous], 'Totals CSV'),
+    ),
+  );
+}

@@ -1,0 +1,200 @@
+// Traffic's comparisons, details and further lists, and the pages around it. It has a server of its own.
+import assert from 'node:assert/strict';
+import { after, afterEach, before, test } from 'node:test';
+import { WEEK, choose, event, follow, shows, view } from './analytics.mjs';
+import { audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, signIn, until } from './fixture.mjs';
+
+const TRAFFIC = /\/traffic$/;
+const visitors = (expected, within = page) => shows(within.locator('.metrics .value').first(), [String(expected)]);
+const card = (title, within = page) => within.locator('section', { has: within.getByRole('heading', { name: title, exact: true }) });
+const column = (within, at) => within.locator(`td:nth-child(${at})`);
+const query = () => page.url().split('?')[1];
+
+let requests = [];
+page.on('request', (request) => request.url().includes('/api/') && requests.push(request));
+const bodies = () => requests.filter((request) => TRAFFIC.test(request.url())).map((request) => request.postDataJSON());
+
+async function arrive(route) {
+  await page.goto('about:blank');
+  requests = [];
+  await open(route);
+}
+async function send(key, batch) {
+  await post('/batch', { api_key: key, batch });
+  await server.cli('wait');
+}
+
+// Reaches a control with Tab alone, and presses Enter.
+async function press(control) {
+  await control.waitFor();
+  for (let tabs = 0; !(await control.evaluate((element) => element === document.activeElement)); tabs++) {
+    assert.ok(tabs < 100, 'the keyboard reaches the control');
+    await page.keyboard.press('Tab');
+  }
+  await page.keyboard.press('Enter');
+}
+const button = (name, within = page) => within.getByRole('button', { name, exact: true });
+const hasFocus = (control) => control.and(page.locator(':focus')).waitFor();
+
+before(async () => {
+  await server.start();
+  const lastYear = (user, path) => ({ ...view(user, '26T10:00', path), timestamp: '2024-03-26T10:00:00Z' });
+  const ann = { $session_id: 'ann', $geoip_country_code: 'DE', $device_type: 'Mobile' };
+  await send(await server.project('shop'), [
+    view('ann', '24T10:00', '/', ann), view('ann', '24T10:02', '/new', ann), event('$pageleave', 'ann', '24T10:03', { ...ann, $pathname: '/new' }),
+    view('bob', '25T10:00', '/docs', { $session_id: 'bob', $geoip_country_code: 'constructor', $device_type: 'constructor' }),
+    view('bob', '25T10:05', '/', { $session_id: 'bob' }),
+    view('cy', '30T10:00', '/', { $geoip_country_code: 'CH', $device_type: 'Desktop' }),
+    view('today', '31T08:00', '/'),
+    ...['di', 'ed'].flatMap((user) => [view(user, '18T10:00', '/'), view(user, '19T10:00', '/docs')]),
+    ...Array.from({ length: 6 }, (_, n) => lastYear(`old-${n}`, '/')),
+    ...Array.from({ length: 101 }, (_, n) => lastYear('old-0', `/archive/${n}`)),
+    { event: 'without an ID' },
+  ]);
+  await page.clock.setFixedTime('2025-03-31T10:00:00Z');
+  await signIn();
+});
+afterEach(() => page.unrouteAll({ behavior: 'ignoreErrors' }));
+after(() => Promise.all([browser.close(), server.stop()]));
+
+test('Traffic opens with one report, which also gives Manage its counts', async () => {
+  await arrive(`projects/shop?${WEEK}`);
+  await visitors(3);
+  const manage = page.getByRole('link', { name: 'Manage 1 rejected' });
+  await press(manage);
+  await see('Connect an SDK');
+  assert.deepEqual(requests.slice(0, 4).map((request) => request.url().split('/').pop()), ['session', 'projects', 'traffic', 'projects']);
+  const inner = page.getByRole('navigation', { name: 'Manage' }).getByRole('link');
+  await shows(inner, ['Setup', 'Keys', 'Pipelines', 'Files', 'Rejected', 'Quarantine']);
+  await press(inner.getByText('Rejected'));
+  await see('distinct_id is missing');
+  for (const name of ['Setup', 'Keys', 'Pipelines', 'Files', 'Rejected', 'Quarantine']) {
+    await arrive(`projects/shop/${name.toLowerCase()}`);
+    await shows(page.locator('.tabs [aria-current]'), ['Manage1 rejected', name]);
+  }
+  await audit('manage');
+});
+
+test('Compare uses whole days, and a dash where the earlier list was cut', async () => {
+  await arrive(`projects/shop?${WEEK}`);
+  await visitors(3);
+  await choose('Compare', 'previous');
+  await shows(card('Pages').locator('td'), ['/', '3', '↑ 50%', '3', '/docs', '1', '↓ 50%', '1', '/new', '1', 'New', '1']);
+  assert.deepEqual(bodies().map(({ from, to }) => [from, to]), [['2025-03-24', '2025-03-30'], ['2025-03-17', '2025-03-23']]);
+  assert.equal(await downloaded('Download pages CSV'),
+    '\ufeff"value","visitors","count","earlier_visitors","change_percent"\n"/",3,3,2,50\n"/docs",1,1,2,-50\n"/new",1,1,0,\n');
+  await audit('compare');
+
+  await choose('Compare', 'year');
+  await shows(column(card('Pages'), 3), ['↓ 50%', '–', '–']);
+  await see(/Mar 24\s–\s30, 2025 with Mar 25\s–\s31, 2024/);
+  await see('↓ 50% from 6', page.locator('.metrics'));
+
+  for (const [period, days] of [['days=7', /Mar 24\s–\s30, 2025 with Mar 17\s–\s23, 2025/],
+    ['from=2025-03-24&to=2025-04-05', /Mar 24\s–\s30, 2025 with Mar 17\s–\s23, 2025/],
+    ['days=30', /Mar 1\s–\s30, 2025 with Jan 30\s–\sFeb 28, 2025/], ['range=month', /Mar 1\s–\s30, 2025 with Feb 1\s–\s28, 2025/]]) {
+    await arrive(`projects/shop?compare=previous&${period}`);
+    await see(days);
+    await visitors(period.includes('30') || period.includes('month') ? 5 : 3);
+    assert.equal(await page.locator('.chart .unfinished').count(), 0);
+  }
+  await click('Save');
+  await page.getByLabel('Name', { exact: true }).fill('Month');
+  await click('Save report');
+  await see('Report saved');
+  assert.deepEqual((await server.api('/api/v1/projects/shop/saved-reports')).reports[0].request,
+    { range: 'this_month', timezone: 'Europe/Berlin', interval: 'day', limit: 100 });
+  await choose('Period', 'Today');
+  await see('Compare needs a whole day');
+});
+
+test('the arrows step a period by its days or its months', async () => {
+  await page.route(TRAFFIC, () => {}); // only the address matters
+  for (const steps of [
+    ['days=28', 'days=28&to=2025-03-03', 'days=28&to=2025-02-03'],
+    ['days=28&to=2025-03-28', 'days=28&to=2025-02-28', 'days=28&to=2025-01-31'],
+    ['days=1', 'days=1&to=2025-03-30'],
+    ['range=month', 'from=2025-02-01&to=2025-02-28', 'from=2025-01-01&to=2025-01-31', 'from=2024-12-01&to=2024-12-31'],
+    ['from=2024-10-01&to=2024-12-31', 'from=2024-07-01&to=2024-09-30'],
+  ]) {
+    await arrive(`projects/shop/traffic?${steps[0]}`);
+    for (const [name, expected] of [['Previous period', steps.slice(1)], ['Next period', steps.toReversed().slice(1)]]) {
+      for (const step of expected) {
+        await press(button(name));
+        assert.equal(query(), step);
+        await hasFocus(button(name));
+      }
+    }
+    assert.equal(await button('Next period').isDisabled(), !steps[0].includes('to='));
+  }
+  await page.unrouteAll({ behavior: 'ignoreErrors' });
+  await arrive(`projects/shop/traffic?${WEEK}`);
+  await click('Previous period');
+  await visitors(2);
+  await shows(page.getByRole('combobox', { name: 'Period' }).locator('option:checked'), ['2025-03-17 to 2025-03-23']);
+  await choose('Period', 'Last 28 days');
+  assert.equal(query(), 'days=28');
+  await arrive('projects/shop/traffic?to=never&compare=year');
+  await page.getByRole('alert').waitFor();
+});
+
+test('Details is sorted and searched by keyboard, and says when it has only the top rows', async () => {
+  await arrive(`projects/shop?${WEEK}`);
+  await press(button('Details', card('Countries')));
+  await press(button('Country', dialog));
+  await shows(column(dialog, 1), ['constructor', 'Germany', 'Switzerland']);
+  await press(button('Session length', dialog));
+  await shows(column(dialog, 5), ['5m 0s', '3m 0s', '0s']);
+  await page.keyboard.press('Enter');
+  await shows(column(dialog, 1), ['Switzerland', 'Germany', 'constructor']);
+  await shows(dialog.locator('[aria-sort=ascending]'), ['Session length']);
+  assert.deepEqual(await dialog.locator('.icon').evaluateAll((icons) => icons.map(({ dataset }) => dataset.flag)), ['🇨🇭', '🇩🇪', undefined]);
+  await audit('details-sorted');
+  await dialog.getByRole('searchbox').fill('GERM');
+  await see('1 of 3 rows', dialog);
+  assert.equal(await dialog.getByText('Only the top').count(), 0);
+  await press(button('Germany', dialog));
+  await visitors(1);
+  assert.equal(await card('Devices').locator('svg.icon').count(), 1);
+
+  await arrive('projects/shop?from=2024-03-26&to=2024-03-26');
+  await press(button('Details', card('Pages')));
+  await see('Only the top 100 of 102 rows', dialog);
+  await audit('details-cut');
+  await page.keyboard.press('Escape');
+  await hasFocus(button('Details', card('Pages')));
+});
+
+test('the SDK’s own events are folded away, unless one is selected', async () => {
+  await arrive(`projects/shop?${WEEK}`);
+  await see('No events of your own', card('Events'));
+  await audit('events-folded');
+  await press(button('1 SDK event'));
+  await shows(column(card('Events'), 1), ['$pageleave']);
+  await hasFocus(page.getByRole('button', { name: '1 SDK event', expanded: true }));
+  await arrive(`projects/shop?filter.event=$pageleave&${WEEK}`);
+  await shows(column(card('Events'), 1), ['$pageleave']);
+});
+
+test('Projects shows a new site’s first visit, and a backlog only while there is one', async () => {
+  const key = await server.project('launch');
+  await server.cli('project', 'set', 'launch', '--timezone', 'UTC');
+  const row = rows.filter({ hasText: 'launch' });
+  await send(key, [{ event: 'test', distinct_id: 'setup' }]);
+  await arrive('');
+  await row.getByTitle('has events, but no page views').waitFor();
+  await send(key, [{ event: '$pageview', distinct_id: 'ann', properties: { $pathname: '/' } }]);
+  await press(row.getByRole('link', { name: 'launch' }));
+  await visitors(1);
+  await follow('Projects');
+  await shows(row.locator('td'), ['launch', '1None before']);
+  await row.getByRole('img', { name: /^Visitors per day: (0, ){5}(0, 1|1, 0)$/ }).waitFor();
+
+  await server.cli('sinks', 'pause');
+  await post('/batch', { api_key: key, batch: [{ event: 'late', distinct_id: 'ann' }] });
+  await see('1 waiting', row);
+  await press(button('Resume', page.getByRole('list', { name: 'Needs attention' })));
+  await audit('projects-attention');
+  await press(button('Resume', dialog));
+  await until('the backlog is gone', async () => (await row.locator('.badge').count()) === 0);
+});
