@@ -88,7 +88,7 @@ export function peopleTests() {
     await choose('Break down by', 'Clicked text');
     await see('Start trial', rows);
     await open(`projects/team/traffic?${WEEK}`);
-    await see('8 of 112 rows; the CSV has the 100 largest');
+    await see('112 rows; the CSV has the top 100');
     const [response] = await Promise.all([page.waitForResponse(/funnel$/), open(`projects/team/funnels?step=paid&step=piad&${WEEK}`)]);
     await see((await response.json()).hint.replaceAll('`', ''));
   });

@@ -56,7 +56,7 @@ export function setupTests() {
     await send([...visit('a', 'Asia/Calcutta', '/', '/pricing'), ...visit('b', 'Europe/Amsterdam', '/'),
       ...visit('c', 'Asia/Kolkata', '/docs'), ...visit('d', 'Europe/Amsterdam', '/docs'), ...visit('e', 'UTC', '/docs')]);
     await click('Refresh');
-    await shows(page.locator('[data-control^="country "]'), ['India', 'Netherlands']);
+    await shows(page.locator('[data-control^="Country "]'), ['India', 'Netherlands']);
   });
 
   test('setup: enrichment is turned off and on', async () => {

@@ -1,6 +1,7 @@
 // Traffic's comparisons, details and further lists, and the pages around it. It has a server of its own.
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
+import { HANG_MS } from '../../tests/clients/server.mjs';
 import { WEEK, choose, event, follow, shows, view } from './analytics.mjs';
 import { audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, signIn, until } from './fixture.mjs';
 
@@ -73,6 +74,98 @@ test('Traffic opens with one report, which also gives Manage its counts', async 
     await shows(page.locator('.tabs [aria-current]'), ['Manage1 rejected', name]);
   }
   await audit('manage');
+});
+
+const VISIBLE = ['pages', 'referrers', 'campaigns', 'countries', 'devices', 'events'];
+
+test('Traffic requests the visible lists, and another when it is first needed', async () => {
+  await arrive(`projects/shop?${WEEK}`);
+  await visitors(3);
+  await click('Exit');
+  await shows(card('Exit pages').locator('td'), ['/', '2', '2', '/new', '1', '1']);
+  await click('Top');
+  await shows(column(card('Pages'), 1), ['/', '/docs', '/new']);
+  await click('Add filter');
+  await choose('Property', 'Entry page');
+  await shows(dialog.locator('#filter-values option'), ['/', '/docs']);
+  assert.deepEqual(bodies().map(({ lists, approximate }) => [lists, approximate]),
+    [[VISIBLE, true], [['exit_pages'], true], [['entry_pages'], true]]);
+  assert.equal(await page.locator('.estimate').count(), 0);
+
+  await arrive('projects');
+  await rows.locator('.sparkline').waitFor();
+  assert.deepEqual(bodies().map(({ lists, approximate }) => [lists, approximate]), [[[], true]]);
+});
+
+// Only a large site's report is approximate, and no test can wait until its table is minutes old.
+async function pageWithOldReports(address, agesMinutes) {
+  const other = await browser.newPage({ storageState: await page.context().storageState(), timezoneId: 'UTC' });
+  other.setDefaultTimeout(HANG_MS);
+  await other.clock.install({ time: Date.now() - 3600000 });
+  await other.clock.pauseAt(Date.now());
+  const sent = [];
+  await other.route(TRAFFIC, async (route) => {
+    const body = route.request().postDataJSON();
+    const json = await (await route.fetch({ timeout: HANG_MS })).json();
+    if (body.approximate) {
+      const asOf = new Date(Date.parse(json.made_at) - 60000 * agesMinutes.shift()).toISOString();
+      Object.assign(json, { as_of: asOf, live_visitors: null });
+    }
+    sent.push({ ...body, asOf: json.as_of });
+    await route.fulfill({ json });
+  });
+  await other.goto(`${server.url}/console/#/${address}`);
+  // A request that a timer starts is counted at once, without waiting for it to arrive.
+  await other.evaluate(() => {
+    const send = window.fetch;
+    window.repeats = 0;
+    window.fetch = (url, init) => {
+      window.repeats += Number(Boolean(init.body?.includes('"approximate":true')));
+      return send(url, init);
+    };
+  });
+  const repeatsAfter = async (seconds) => {
+    const before = await other.evaluate(() => window.repeats);
+    await other.clock.fastForward(1000 * seconds);
+    return await other.evaluate(() => window.repeats) - before;
+  };
+  const showsReport = (at) => until(`report ${at}`, async () =>
+    await other.locator('.estimate time').getAttribute('datetime') === sent.filter(({ asOf }) => asOf)[at].asOf);
+  return { other, sent, repeatsAfter, showsReport };
+}
+
+test('an approximate report is marked, and repeated once a minute while it is old and visible', async () => {
+  const { other, sent, repeatsAfter, showsReport } = await pageWithOldReports('projects/shop/traffic?from=2025-03-24&to=2025-03-30', [50, 40, 0]);
+  await showsReport(0);
+  await see(/^Approximate, as of /, other);
+  assert.equal(await repeatsAfter(59), 0);
+  assert.equal(await repeatsAfter(1), 1);
+  await showsReport(1);
+  const setHidden = (hidden) => other.evaluate((value) => {
+    Object.defineProperty(document, 'hidden', { value, configurable: true });
+    document.dispatchEvent(new Event('visibilitychange'));
+  }, hidden);
+  assert.equal(await repeatsAfter(59), 0);
+  await setHidden(true);
+  assert.equal(await repeatsAfter(600), 0);
+  await setHidden(false);
+  await showsReport(2);
+  assert.equal(await repeatsAfter(600), 0, 'it has caught up');
+
+  await click('Count exactly', other);
+  await see('Counted exactly', other);
+  assert.deepEqual([sent.length, sent[3].exact, sent[3].approximate], [4, true, undefined]);
+  await other.close();
+});
+
+test('a viewer gets an approximate report with a live count, but no exact report', async () => {
+  const key = JSON.parse(await server.cli('key', 'create', 'shop', '--scopes', 'reports:read', '--json')).token;
+  const { other, sent, showsReport } = await pageWithOldReports(`shared/${key}/traffic?days=3000`, [0]);
+  await showsReport(0);
+  await see('0 visitors now', other);
+  assert.deepEqual(sent.map(({ days, lists, approximate }) => [days, lists, approximate]), [[3000, VISIBLE, true], [1, [], undefined]]);
+  assert.equal(await button('Count exactly', other).count(), 0);
+  await other.close();
 });
 
 test('Compare uses whole days, and a dash where the earlier list was cut', async () => {

@@ -16,6 +16,8 @@ import { saveReport } from './saved.js';
 /** @typedef {(changes: Record<string, string | string[]>) => void} Update Changes the URL's parameters and redraws. */
 
 const WAITING_REFRESH_MS = 5000;
+/** An approximate report of this age is requested again, after as long. */
+const STALE_MS = 60000;
 const LIST = new Intl.ListFormat('en');
 const DAY_AND_TIME = new Intl.DateTimeFormat('en', {
   month: 'short',
@@ -69,13 +71,16 @@ export function lastResult(project, name, withControls) {
   ];
 }
 
-/** @param {Json} result */
-export const madeAt = ({ made_at: time }) =>
+/** @param {string} text @param {string} time */
+export const timeAfter = (text, time) =>
   h(
     'time',
     { datetime: time, title: 'In your browser’s time zone' },
-    `Report made ${DAY_AND_TIME.format(parseTime(time))}`,
+    `${text} ${DAY_AND_TIME.format(parseTime(time))}`,
   );
+
+/** @param {Json} result */
+export const madeAt = (result) => timeAfter('Report made', result.made_at);
 
 /** @param {Json} result @param {Content} [links] */
 export const footnote = ({ exclusions, delivery: { pending, quarantined = 0, error } }, links) =>
@@ -110,14 +115,46 @@ export function hintNote({ hint }, details = []) {
   return isShared ? div('', details) : notice(prose(`${capitalize(hint)}.`), details);
 }
 
-/** @param {Json} result @param {Update} [update] */
-export const sampleNote = ({ sample_share: share }, update) =>
-  share < 1 &&
+/** @param {Json} result */
+export const sampleText = ({ sample_share: share }) =>
+  share < 1 && `Estimated from a sample of ${Number((100 * share).toPrecision(3))}% of persons.`;
+
+/** Marks figures that are approximate or sampled. @param {Json} result @param {Update} [update] */
+export const estimateNote = (result, update) =>
+  (result.as_of || result.sample_share < 1) &&
   div(
-    'footnote',
-    div('muted', `Estimated from a sample of ${Number((100 * share).toPrecision(3))}% of persons.`),
-    update && !isShared && button('Count exactly', () => update({ exact: '1' })),
+    'footnote estimate',
+    div(
+      'muted',
+      result.as_of && ['Approximate, ', timeAfter('as of', result.as_of), '. '],
+      sampleText(result),
+    ),
+    update &&
+      !isShared &&
+      named(
+        'exact',
+        button('Count exactly', () => update({ exact: '1' }), 'link'),
+      ),
   );
+
+/** The way back from Count exactly. @param {Update} update */
+const exactNote = (update) =>
+  div(
+    'footnote estimate',
+    div('muted', 'Counted exactly.'),
+    named(
+      'exact',
+      button('Allow estimates', () => update({ exact: '' }), 'link'),
+    ),
+  );
+
+/** @param {() => unknown} action @param {AbortSignal} signal */
+function whenVisible(action, signal) {
+  if (signal.aborted) return;
+  if (document.hidden)
+    document.addEventListener('visibilitychange', action, { once: true, signal });
+  else action();
+}
 
 /**
  * A page that shows the result of one operation for the parameters in the URL.
@@ -138,7 +175,7 @@ export function analysis(signal, project, page) {
   const controls = div('stack');
   const output = div('stack result', lastResult(project, page.operation));
   let running = new AbortController();
-  /** @type {{ body: string, result: Json } | undefined} */
+  /** `wantedAt` is when the first result for that request was made. @type {{ body: string, result?: Json, wantedAt: number } | undefined} */
   let latest;
   let timer = 0;
 
@@ -172,30 +209,38 @@ export function analysis(signal, project, page) {
       if (current.aborted) return;
       const request = { ...requestOf(params), ...page.unsaved?.(params) };
       const body = JSON.stringify(request);
+      const same = latest?.body === body ? latest : undefined;
       const result =
-        latest?.body === body
-          ? latest.result
-          : await (page.load ?? report)(project, page.operation, request, current);
+        same?.result ?? (await (page.load ?? report)(project, page.operation, request, current));
       if (current.aborted) return;
-      latest = { body, result };
+      const wantedAt = same?.wantedAt ?? parseTime(result.made_at);
+      latest = { body, result, wantedAt };
       redraw(
         output,
-        sampleNote(result, update),
+        params.has('exact') ? exactNote(update) : estimateNote(result, update),
         page.render(result, params, update, request),
         footnote(result, footLinks(project, result)),
       );
       rememberResult(project, page.operation, output, controls);
-      // Analyses are too costly to repeat, except while a project waits for its first event.
+      // Analyses are too costly to repeat, except while a project waits for its first event, and
+      // until an approximate report has caught up with the time at which it was wanted.
       if (!result.delivery.last_success)
         timer = setTimeout(() => signal.aborted || load(true, true), WAITING_REFRESH_MS);
+      else if (result.as_of && wantedAt - parseTime(result.as_of) > STALE_MS)
+        timer = setTimeout(() => whenVisible(askAgain, current), STALE_MS);
     } catch (error) {
       if (current.aborted) return;
       replace(
         output,
         failure(error, () => load(true)),
-        params.has('exact') && button('Allow a sample', () => update({ exact: '' })),
+        params.has('exact') && button('Allow estimates', () => update({ exact: '' })),
       );
     }
+  }
+
+  function askAgain() {
+    delete latest?.result;
+    load(false, true);
   }
 
   function drawControls() {

@@ -1,8 +1,9 @@
 // The column of the list of projects that shows each site's visitors of the last seven days.
+import { sampleText, timeAfter } from './analysis.js';
 import { sparkline } from './chart.js';
 import { link } from './components.js';
 import { div, h, patch } from './dom.js';
-import { errorText, fitted, percent } from './format.js';
+import { errorText, fitted } from './format.js';
 import { memory } from './memory.js';
 import { localZone } from './period.js';
 import { freshReport } from './reports.js';
@@ -26,10 +27,13 @@ const keyOf = (project) => JSON.stringify([project.id, zoneOf(project)]);
 /** @param {Json} project @param {AbortSignal} signal */
 const loadWeek = (project, signal) =>
   weeks.get(keyOf(project), async () => {
-    const fields = { days: DAYS, timezone: zoneOf(project), limit: 1 };
+    const fields = { days: DAYS, timezone: zoneOf(project), lists: [], approximate: true };
     const result = await freshReport(project.id, 'traffic', fields, signal);
-    const { current, previous, sample_share: share } = result;
-    return { value: { current, previous, share }, keep: current.views + previous.views > 0 };
+    const { current, previous, sample_share, as_of } = result;
+    return {
+      value: { current, previous, sample_share, as_of },
+      keep: current.views + previous.views > 0,
+    };
   });
 
 /** @param {string} reason */
@@ -37,17 +41,21 @@ const dash = (reason) => h('span', { class: 'muted', title: reason }, '–');
 
 /** @param {string} id @param {Json} week */
 function figure(id, week) {
-  const { current, previous, share } = week;
+  const { current, previous, as_of: asOf } = week;
   if (!current.views && !previous.views && (current.events || previous.events))
     return dash('This project has events, but no page views');
-  const sampled = share < 1;
+  const estimate = [asOf && 'Approximate.', sampleText(week)].filter(Boolean).join(' ');
   const visitors = link(
-    `${sampled ? '≈ ' : ''}${fitted(current.visitors)}`,
+    `${estimate ? '≈ ' : ''}${fitted(current.visitors)}`,
     `projects/${id}/traffic?days=${DAYS}`,
   );
-  if (sampled) visitors.title = `Estimated from a sample of ${percent(share, 1)} of persons`;
+  if (estimate) visitors.title = estimate;
   const days = current.series.map((/** @type {Json} */ day) => day.visitors);
-  return [visitors, change('visitors', week), sparkline('Visitors per day', days)];
+  return [
+    visitors,
+    div('', change('visitors', week), asOf && div('muted', timeAfter('as of', asOf))),
+    sparkline('Visitors per day', days),
+  ];
 }
 
 /** @param {Element} element */

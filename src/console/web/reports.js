@@ -66,7 +66,7 @@ export const freshReport = async (project, name, fields, signal) =>
 export async function trafficReport(project, fields, lists, signal) {
   /** @param {string[]} names */
   async function load(names) {
-    const sent = await send(project, 'traffic', fields, signal); // LISTS
+    const sent = await send(project, 'traffic', { ...fields, lists: names }, signal);
     const sources = Object.fromEntries(names.map((name) => [name, sent.value]));
     return { ...sent, value: { ...sent.value, sources } };
   }

@@ -1,5 +1,12 @@
 // The page that shows a project's saved reports as charts.
-import { footnote, hintNote, lastResult, madeAt, rememberResult, sampleNote } from './analysis.js';
+import {
+  estimateNote,
+  footnote,
+  hintNote,
+  lastResult,
+  madeAt,
+  rememberResult,
+} from './analysis.js';
 import { api, canSave } from './api.js';
 import { SERIES_MAX } from './chart.js';
 import { button, empty, failure, link } from './components.js';
@@ -40,7 +47,7 @@ function reportCard(signal, { id }, saved) {
   const request =
     kind === 'trend'
       ? { ...stored, rank_by: rankOf(catalog, params) }
-      : { limit: SERIES_MAX, ...stored };
+      : { limit: SERIES_MAX, ...stored, lists: kind === 'traffic' ? [] : undefined };
   const output = div('stack result', lastResult(id, `saved/${name}`));
   /** @param {Json} result */
   function show(result) {
@@ -57,7 +64,7 @@ function reportCard(signal, { id }, saved) {
         : savedChart(catalog, kind, result, params, request),
       omitted(result, request),
       hintNote(result),
-      sampleNote(result),
+      estimateNote(result),
       footnote(result),
       div('made muted', madeAt(result)),
     );

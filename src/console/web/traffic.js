@@ -30,7 +30,15 @@ async function loadTraffic(project, _name, { lists, compare, ...request }, signa
   const earlier = compare && (await load({ ...earlierPeriod(compare, result), limit: ROWS_MAX }));
   const isYearBefore = compare === 'year';
   const previous = isYearBefore ? earlier.current : result.previous;
-  return { ...result, previous, baseline, earlier, isYearBefore };
+  // Each response can come from another table, and the page is marked like the roughest.
+  const responses = [result, baseline, earlier]
+    .filter(Boolean)
+    .flatMap((each) => [each, ...lists.map((/** @type {string} */ key) => each.sources[key])]);
+  const marks = {
+    as_of: responses.flatMap((each) => each.as_of ?? []).sort()[0],
+    sample_share: Math.min(...responses.map((each) => each.sample_share)),
+  };
+  return { ...result, ...marks, previous, baseline, earlier, isYearBefore };
 }
 
 /** @param {Json} result @param {Omit<import('./traffic_lists.js').View, 'people'>} view */
@@ -81,6 +89,7 @@ export function trafficTab(signal, project) {
     }),
     unsaved: (params) => ({
       ...compareFields(params),
+      approximate: !params.has('exact') || undefined,
       lists: CARDS.map((lists) => chosenList(lists, params)[0]),
     }),
     filters: { labels: LABELS, suggest },

@@ -15,7 +15,7 @@ const todayRequest = (params) => ({
   ...filterFields(params),
   timezone: period(params).timezone,
   days: 1,
-  limit: 1, // LISTS
+  lists: [],
 });
 
 /** @param {AbortSignal} signal @param {string} project */
@@ -27,6 +27,7 @@ export function liveVisitors(signal, project) {
   });
   /** The report on the page, if its period includes today. @type {Json | undefined} */
   let shown;
+  let shownRequest = '';
 
   /** @param {number | null} visitors */
   function show(visitors) {
@@ -52,7 +53,10 @@ export function liveVisitors(signal, project) {
     const { first, last, today } = daysOf(params);
     const visitors = result.live_visitors;
     shown = visitors !== null || (first <= today && today <= last) ? result : undefined;
-    show(visitors);
+    const request = JSON.stringify(todayRequest(params));
+    // The count for the same filters stays until the new one arrives.
+    if (visitors !== null || !shown || request !== shownRequest) show(visitors);
+    shownRequest = request;
     if (visitors === null) refresh(report);
   }
 
