@@ -594,7 +594,10 @@ int manage_query_submit(struct call *call, const struct query_request *request, 
                        QUERY_PARAMETER_BYTES_MAX);
     }
     bool viewer = caller_is_viewer(call->caller);
-    bool shared = viewer && request->max_age != NULL && request->max_age->given;
+    /* A saved report and a list of persons run on a changed copy of their operation. They have the
+     * plain report's identity but another response, and the list has a work phase. */
+    bool shared = viewer && request->max_age != NULL && request->max_age->given &&
+                  call->op == operation_find(call->op->id);
     struct report_identity identity = {0};
     struct slice recent;
 
