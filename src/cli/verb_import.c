@@ -211,7 +211,8 @@ int verb_import(int argc, char **argv)
                  "and make the exit status 4.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
-        .operands_max = ARGS_OPERANDS_MAX};
+        .operands_max = ARGS_OPERANDS_MAX,
+        .takes_folders = true};
     struct args args;
     int code = EXIT_USAGE;
 

@@ -235,7 +235,8 @@ int verb_put(int argc, char **argv)
             "~/.local/state/tallyman/uploads.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
-        .operands_max = ARGS_OPERANDS_MAX};
+        .operands_max = ARGS_OPERANDS_MAX,
+        .takes_folders = true};
     if (args_begin(&verb, argc, argv, &args, &code)) {
         bool valid = check_names(&job, &args) && take_metadata(&job, &metadata);
         code = valid ? output_close(VERB, run(&job, &args)) : EXIT_USAGE;

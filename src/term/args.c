@@ -239,6 +239,11 @@ int args_parse(const struct arg_verb *verb, int argc, char **argv, struct args *
         } else if (!operand && a[0] == '-' && a[1] != '\0') {
             return err_set(e, ERR_USAGE, "unknown option %.60s (see tallyman %s --help)", a,
                            verb->name);
+        } else if (out->operand_count == ARGS_OPERANDS_MAX) {
+            return err_set(e, ERR_USAGE, "too many arguments: this command takes at most %d; %s",
+                           ARGS_OPERANDS_MAX,
+                           verb->takes_folders ? "name the files' folder instead"
+                                               : "split them, for example with `xargs -n 1000`");
         } else if (out->operand_count == verb->operands_max) {
             return err_set(e, ERR_USAGE, "unexpected argument \"%.60s\"", a);
         } else {

@@ -69,6 +69,7 @@ struct arg_verb {
     const struct arg_option *options;
     size_t option_count;
     unsigned operands_min, operands_max;
+    bool takes_folders; /* which is the remedy for too many operands */
     const char *const
         *groups; /* headings in the help, in order and ending with NULL; may be NULL */
 };

@@ -221,12 +221,32 @@ static void test_numbers(void **state)
     assert_int_equal(n, 5);
 }
 
+static void test_too_many_operands(void **state)
+{
+    (void)state;
+    static char *argv[1 + ARGS_OPERANDS_MAX + 1];
+    static char word[] = "file";
+    struct arg_verb many = {.name = "test", .operands_max = ARGS_OPERANDS_MAX};
+    struct args a;
+    struct err e = {0};
+    for (size_t i = 0; i < sizeof argv / sizeof *argv; i++) {
+        argv[i] = word;
+    }
+    assert_int_equal(args_parse(&many, 1 + ARGS_OPERANDS_MAX, argv, &a, &e), 0);
+    assert_int_equal(a.operand_count, ARGS_OPERANDS_MAX);
+    assert_int_equal(args_parse(&many, 2 + ARGS_OPERANDS_MAX, argv, &a, &e), ERR_USAGE);
+    assert_non_null(strstr(e.text, "at most 4096; split them"));
+    many.takes_folders = true;
+    assert_int_equal(args_parse(&many, 2 + ARGS_OPERANDS_MAX, argv, &a, &e), ERR_USAGE);
+    assert_non_null(strstr(e.text, "at most 4096; name the files' folder"));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_forms),     cmocka_unit_test(test_maybe),
         cmocka_unit_test(test_help_wins), cmocka_unit_test(test_mistakes),
-        cmocka_unit_test(test_numbers),
+        cmocka_unit_test(test_numbers),   cmocka_unit_test(test_too_many_operands),
     };
     return cmocka_run_group_tests_name("args", tests, NULL, NULL);
 }
