@@ -133,22 +133,31 @@ bool timefmt_parse_ms(struct slice s, uint64_t *ms)
     return true;
 }
 
-bool timefmt_valid_occurred_at(struct slice s)
+bool timefmt_parse_instant(struct slice s, struct instant *out)
 {
     struct civil c;
+    unsigned fraction = 0;
+    int64_t days = 0;
     if (s.len < 20 || s.len > 30 || s.ptr[s.len - 1] != 'Z' || !parse_civil(s.ptr, &c)) {
         return false;
     }
-    if (s.len == 20) {
-        return true;
-    }
-    if (s.ptr[19] != '.' || s.len < 22) {
-        return false;
-    }
-    for (size_t i = 20; i + 1 < s.len; i++) {
-        if (s.ptr[i] < '0' || s.ptr[i] > '9') {
+    if (s.len > 20) {
+        int digits = (int)s.len - 21;
+        if (s.ptr[19] != '.' || digits == 0 || !get_digits(s.ptr + 20, digits, &fraction)) {
             return false;
         }
+        for (; digits < 9; digits++) {
+            fraction *= 10;
+        }
     }
+    bool real = timefmt_days(c.year, c.month, c.day, &days);
+    ensure(real);
+    *out = (struct instant){days * 86400 + (c.hour * 3600 + c.minute * 60 + c.second), fraction};
     return true;
+}
+
+bool timefmt_valid_occurred_at(struct slice s)
+{
+    struct instant unused;
+    return timefmt_parse_instant(s, &unused);
 }

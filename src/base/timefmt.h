@@ -26,4 +26,17 @@ bool timefmt_days(unsigned year, unsigned month, unsigned day, int64_t *days);
 /* True for YYYY-MM-DDTHH:MM:SS[.d{1,9}]Z naming a real UTC calendar instant without leap second. */
 bool timefmt_valid_occurred_at(struct slice s);
 
+/* A time with the range and precision of occurred_at. */
+struct instant {
+    int64_t seconds; /* since 1970, negative before it */
+    uint32_t nanoseconds;
+};
+/* Reads what timefmt_valid_occurred_at accepts; false for anything else. */
+bool timefmt_parse_instant(struct slice s, struct instant *out);
+
+static inline bool instant_is_before(struct instant a, struct instant b)
+{
+    return a.seconds < b.seconds || (a.seconds == b.seconds && a.nanoseconds < b.nanoseconds);
+}
+
 #endif

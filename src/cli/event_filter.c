@@ -29,8 +29,31 @@ void event_filter_put(const struct event_filter *f, const char *after, struct bu
     put_value(f, "since", f->since, query);
     put_value(f, "before", f->before, query);
     put_value(f, "until", f->until, query);
+    put_value(f, "occurred_since", f->occurred_since, query);
+    put_value(f, "occurred_until", f->occurred_until, query);
     put_value(f, "contains", f->contains, query);
     put_value(f, "after", after[0] != '\0' ? after : NULL, query);
+}
+
+const char *event_filter_with_gaps(const struct event_filter *f)
+{
+    const struct {
+        const char *option;
+        bool set;
+    } filters[] = {{"--source", f->source.count > 0},
+                   {"--stream", f->stream.count > 0},
+                   {"--kind", f->kind.count > 0},
+                   {"--record-key", f->record_key != NULL},
+                   {"--occurred-since", f->occurred_since != NULL},
+                   {"--occurred-until", f->occurred_until != NULL},
+                   {"--contains", f->contains != NULL}};
+
+    for (size_t i = 0; i < sizeof filters / sizeof *filters; i++) {
+        if (filters[i].set) {
+            return filters[i].option;
+        }
+    }
+    return NULL;
 }
 
 static void warn_if_empty(const char *verb, const char *option, const char *value)

@@ -8,8 +8,9 @@
 struct event_filter {
     struct arg_texts source, stream, kind;
     const char *record_key, *since;
-    const char *before, *until, *contains; /* only for replay */
-    bool ignore_empty;                     /* an empty value sets no condition */
+    const char *before, *until, *contains;       /* only for replay */
+    const char *occurred_since, *occurred_until; /* likewise */
+    bool ignore_empty;                           /* an empty value sets no condition */
 };
 
 // clang-format off
@@ -24,6 +25,8 @@ struct event_filter {
 
 /* Appends the query parameters. `after` is an event ID or "". */
 void event_filter_put(const struct event_filter *f, const char *after, struct buf *query);
+/* Returns an option that is set and can skip events within a period, or NULL. */
+const char *event_filter_with_gaps(const struct event_filter *f);
 /* For ignore_empty: an empty value may be an unset shell variable. An empty --since is usual on a
  * script's first run, and gets no warning. */
 void event_filter_warn_of_empty(const struct event_filter *f, const char *verb);

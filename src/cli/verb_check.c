@@ -1,4 +1,4 @@
-/* tallyman check: verifies a checkpoint, a proof or a signed receipt offline. */
+/* tallyman check: verifies a checkpoint, a proof, an export or a signed receipt offline. */
 #include <inttypes.h>
 
 #include "base/base64.h"
@@ -6,6 +6,7 @@
 #include "cli/api.h"
 #include "cli/check.h"
 #include "cli/verbs.h"
+#include "history/ingest/log_file.h"
 #include "os/text_file.h"
 #include "term/args.h"
 #include "term/output.h"
@@ -52,6 +53,16 @@ static int check_files(const struct log_proof *p, const struct log_proof *old, s
         r = err_set(e, r,
                     "the event is newer than the checkpoint after --since; first get a later one "
                     "with `tallyman head --checkpoint --since OLD`");
+    } else if (r == ERR_USAGE && p->kind == PROOF_EXPORT &&
+               p->position + p->period.events <= old->size) {
+        r = err_set(e, r,
+                    "the export is signed for %" PRIu64 " events, not for the checkpoint after "
+                    "--since; get one with `tallyman replay --proof --size %" PRIu64 "`",
+                    p->size, old->size);
+    } else if (r == ERR_USAGE && p->kind == PROOF_EXPORT) {
+        r = err_set(e, r,
+                    "the export ends later than the checkpoint after --since; first get a later "
+                    "one with `tallyman head --checkpoint --since OLD`");
     }
     return r;
 }
@@ -88,6 +99,21 @@ static void print_receipt(struct slice receipt)
     api_print(receipt, "issuer      {issuer}\n");
 }
 
+static void print_period(const struct log_proof *p)
+{
+    const struct log_event *first = &p->period.first, *last = &p->period.last;
+    uint64_t events = p->period.events, absent = p->period.absent_payloads;
+
+    output_printf("verified    export of %" PRIu64 " %s\n", events,
+                  events == 1 ? "event" : "consecutive events");
+    output_printf("first       index %" PRIu64 ", observed %s, event %s\n", p->position,
+                  first->observed_at, first->id);
+    output_printf("last        index %" PRIu64 ", observed %s, event %s\n",
+                  p->position + events - 1, last->observed_at, last->id);
+    output_printf("payloads    %" PRIu64 " verified, %" PRIu64 " absent\n", events - absent,
+                  absent);
+}
+
 static void print_result(const struct log_proof *p, const struct log_proof *old)
 {
     struct slice subject = buf_slice(&p->subject);
@@ -106,6 +132,8 @@ static void print_result(const struct log_proof *p, const struct log_proof *old)
                       p->has_payload ? "matches its content_hash"
                                      : "absent (erased or withheld), so not verified",
                       p->position);
+    } else if (p->kind == PROOF_EXPORT) {
+        print_period(p);
     } else {
         output_printf("verified    checkpoint\n");
     }
@@ -115,6 +143,24 @@ static void print_result(const struct log_proof *p, const struct log_proof *old)
     if (old != NULL) {
         output_printf("extends     the checkpoint of %" PRIu64 " events\n", old->size);
     }
+    if (p->kind == PROOF_EXPORT) {
+        output_printf("not shown   that the period's two ends are the right ones; compare them "
+                      "with the adjacent exports\n"
+                      "not shown   whether an absent payload was erased or withheld\n");
+    }
+}
+
+static int refuse_without_payload(const char *path, const struct log_proof *p, struct err *e)
+{
+    if (p->kind == PROOF_EXPORT) {
+        return err_set(e, ERR_CORRUPT,
+                       "%.120s: %" PRIu64 " of %" PRIu64
+                       " payloads are absent (erased or withheld)",
+                       path, p->period.absent_payloads, p->period.events);
+    }
+    return err_set(e, ERR_CORRUPT, "%.120s: %s", path,
+                   p->kind == PROOF_INCLUSION ? "the payload is absent (erased or withheld)"
+                                              : "it is not the proof of an event");
 }
 
 static int run(const char *path, const char *key, const char *since, bool require_payload)
@@ -125,14 +171,12 @@ static int run(const char *path, const char *key, const char *since, bool requir
     struct err e = {0};
     int r = read_key(key, &v, &e);
 
-    r = r != 0 ? r : log_proof_load(path, &v, &p, &e);
+    r = r != 0 ? r : log_file_load(path, &v, &p, &e);
     if (r == 0 && require_payload && !p.has_payload) {
-        r = err_set(&e, ERR_CORRUPT, "%.120s: %s", path,
-                    p.kind == PROOF_INCLUSION ? "the payload is absent (erased or withheld)"
-                                              : "it is not the proof of an event");
+        r = refuse_without_payload(path, &p, &e);
     }
     if (r == 0 && since != NULL) {
-        r = log_proof_load(since, &v, &old, &e);
+        r = log_file_load(since, &v, &old, &e);
         r = r != 0 ? r : check_files(&p, &old, &e);
     } else if (r == 0 && p.kind == PROOF_CONSISTENCY) {
         r = err_set(&e, ERR_USAGE,
@@ -157,13 +201,14 @@ int verb_check(int argc, char **argv)
         OPTION_TEXT("since", &since, "OLD",
                     "also verify that FILE extends the checkpoint in the file OLD"),
         OPTION_SWITCH("require-payload", &require_payload,
-                      "exit with 3 unless FILE proves an event with its payload"),
+                      "exit with 3 unless FILE proves events with all their payloads"),
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "FILE",
-        .about = "Verifies the output of `proof`, `head --checkpoint` or `receipt --signed`.\n"
-                 "It needs no server or data directory. FILE may be - for standard input.\n"
+        .about = "Verifies the output of `proof`, `replay --proof`, `head --checkpoint` or\n"
+                 "`receipt --signed`. It needs no server or data directory.\n"
+                 "FILE may be - for standard input.\n"
                  "Exits with 3 if the file is malformed or does not verify.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,

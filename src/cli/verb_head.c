@@ -7,6 +7,7 @@
 #include "cli/api.h"
 #include "cli/check.h"
 #include "cli/verbs.h"
+#include "history/ingest/log_file.h"
 #include "history/ingest/signed_head.h"
 #include "term/args.h"
 #include "term/output.h"
@@ -71,7 +72,7 @@ static int show_checkpoint(const struct client_target *target, const struct sign
     struct note_verifier v = note_verifier_of(h->public_key);
     struct log_proof old = {0};
     struct err e = {0};
-    int r = since != NULL ? log_proof_load(since, &v, &old, &e) : 0;
+    int r = since != NULL ? log_file_load(since, &v, &old, &e) : 0;
     int code = r != 0 ? check_failure(VERB, r, &e)
                       : fetch_checkpoint(target, &v, h->events, since != NULL ? &old : NULL);
 

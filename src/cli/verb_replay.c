@@ -5,7 +5,10 @@
  * comes, the answer was cut: only whole lines were printed, and the exit code is 1. The end is the
  * frontier that the first page saw, so a replay ends also while others append. Events must come in
  * rising order of their ids: a server (or a proxy) that mixes them up is noticed here and not in
- * the view somebody builds from them. */
+ * the view somebody builds from them.
+ *
+ * With --proof, the first response is read only up to its first event. That event's proof is
+ * printed ahead of it, and the proof's checkpoint is the end of the replay. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,17 +16,17 @@
 #include "base/ensure.h"
 #include "base/uuid.h"
 #include "cli/event_filter.h"
+#include "cli/replay_proof.h"
 #include "cli/verbs.h"
 #include "client/client.h"
+#include "history/ingest/log_export.h"
 #include "net/net.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "term/progress.h"
 #include "json/read.h"
 
-#define VERB "replay"
-#define LINE_BYTES_MAX \
-    (256u << 20)           /* a 32 MiB event can be over five times as long in canonical form */
+#define VERB        "replay"
 #define PAGE_EVENTS 100000 /* what servers allow unless configured otherwise */
 
 struct id {
@@ -33,15 +36,17 @@ struct id {
 struct replay {
     struct event_filter filter;
     const char *after;
-    uint64_t limit, last;
-    bool has_limit, has_last, all;
+    uint64_t limit, last, size;
+    bool has_limit, has_last, all, proof;
     struct client_target target;
     struct client *client;
     struct progress progress;
-    struct buf partial; /* the beginning of a line whose end has not come yet */
-    uint64_t printed;   /* events */
-    struct id last_id;  /* of the last event received */
-    struct id end;      /* frontier the first page saw */
+    struct buf partial;   /* the beginning of a line whose end has not come yet */
+    uint64_t printed;     /* events */
+    struct id last_id;    /* of the last event received */
+    struct id end;        /* frontier the first page saw */
+    struct id printed_id; /* of the last event printed */
+    struct buf *held;     /* if set, the next event goes here instead, and ends the replay */
     /* of the current page */
     struct client_answer answer;
     bool ended; /* its last record has come */
@@ -128,8 +133,13 @@ static bool take_line(struct replay *p, struct slice line)
     if (!wanted) {
         return true;
     }
+    if (p->held != NULL) {
+        buf_put_slice(p->held, line);
+        return p->held->failed ? stop(p, "out of memory for an event") : false;
+    }
     output_put(line);
     output_put(SLICE("\n"));
+    p->printed_id = id;
     p->printed++;
     if (p->printed % 256 == 0) {
         progress_update(&p->progress, p->printed);
@@ -190,14 +200,14 @@ static void make_query(const struct replay *p, const char *after, uint64_t page_
 /* Where a reader whose answer broke off can go on. */
 static void print_broken(const struct replay *p, const char *why)
 {
-    if (p->last_id.text[0] != '\0' && !p->has_last && !p->damaged) {
+    if (p->last_id.text[0] != '\0' && !p->has_last && !p->damaged && !p->proof) {
         output_error(VERB, "%s; continue with --after %s", why, p->last_id.text);
     } else {
         output_error(VERB, "%s", why);
     }
 }
 
-enum page { PAGE_DONE, PAGE_LIMIT_REFUSED, PAGE_FAILED };
+enum page { PAGE_DONE, PAGE_HELD, PAGE_LIMIT_REFUSED, PAGE_FAILED };
 
 static enum page get_page(struct replay *p, const char *after, uint64_t page_events)
 {
@@ -223,7 +233,9 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
     if (p->answer.cursor_unknown) {
         output_error(VERB, CLIENT_CURSOR_UNKNOWN, after);
     }
-    if (r != 0) {
+    if (p->held != NULL && p->held->len > 0) {
+        out = PAGE_HELD;
+    } else if (r != 0) {
         if (p->failure.code != 0) {
             print_broken(p, p->failure.text);
         } else if (r != ERR_REFUSED) {
@@ -249,18 +261,17 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
 
 static int replay_all(struct replay *p)
 {
-    struct id after = {""};
+    struct id after = p->last_id;
     uint64_t page_max = PAGE_EVENTS;
-    if (p->after != NULL) {
-        (void)snprintf(after.text, sizeof after.text, "%s", p->after);
-        p->last_id = after;
-    }
     for (bool first = true;; first = false) {
         uint64_t left = p->has_limit ? p->limit - p->printed : UINT64_MAX;
         enum page got = get_page(p, after.text, left < page_max ? left : page_max);
         if (got == PAGE_LIMIT_REFUSED) {
             page_max = 0; /* a server with a lower maximum: its default is always allowed */
             got = get_page(p, after.text, 0);
+        }
+        if (got == PAGE_HELD) {
+            return EXIT_DONE;
         }
         if (got != PAGE_DONE || !output_flush()) {
             return EXIT_FAILED;
@@ -279,6 +290,56 @@ static int replay_all(struct replay *p)
     }
 }
 
+/* Prints the held first event and those after it. */
+static int continue_export(struct replay *p, struct slice first_event,
+                           const struct log_proof *first)
+{
+    /* If the user chose both the checkpoint and the end, an end beyond it fails the last proof. */
+    bool has_end =
+        p->has_limit || p->has_last || p->filter.until != NULL || p->filter.before != NULL;
+    uint64_t covered = p->size > 0 && has_end ? UINT64_MAX : first->size - first->position;
+
+    output_put(first_event);
+    output_put(SLICE("\n"));
+    p->printed = 1;
+    p->printed_id = p->last_id;
+    if (p->has_last) {
+        p->limit = p->last;
+    } else if (!p->has_limit) {
+        p->limit = UINT64_MAX;
+    }
+    p->limit = p->limit < covered ? p->limit : covered;
+    p->has_limit = true;
+    p->has_last = false;
+    return p->limit > p->printed ? replay_all(p) : EXIT_DONE;
+}
+
+static int export_all(struct replay *p)
+{
+    struct buf first_event = {0};
+    struct log_proof first = {0};
+
+    p->held = &first_event;
+    int code = replay_all(p);
+    p->held = NULL;
+    code = code != EXIT_DONE ? code : replay_proof_check_access(p->client);
+    if (code == EXIT_DONE && first_event.len == 0) {
+        output_error(VERB, "the period has no events, so there is nothing to prove");
+        code = EXIT_FAILED;
+    }
+    if (code == EXIT_DONE) {
+        code = replay_proof_begin(p->client, p->last_id.text, p->size, &first);
+    }
+    if (code == EXIT_DONE) {
+        code = continue_export(p, buf_slice(&first_event), &first);
+    }
+    if (code == EXIT_DONE) {
+        code = replay_proof_end(p->client, p->printed_id.text, p->printed, &first);
+    }
+    buf_free(&first_event);
+    return code;
+}
+
 static bool check_options(struct replay *p)
 {
     struct uuid unused;
@@ -291,6 +352,14 @@ static bool check_options(struct replay *p)
         wrong = "--limit and --all cannot be combined";
     } else if (p->has_last && (p->has_limit || p->all || p->after != NULL)) {
         wrong = "--last cannot be combined with --limit, --all or --after";
+    } else if (p->size > 0 && !p->proof) {
+        wrong = "--size goes with --proof";
+    } else if (p->proof && event_filter_with_gaps(&p->filter) != NULL) {
+        output_error(VERB,
+                     "--proof cannot be combined with %s, which leaves gaps; select a period with "
+                     "--since, --until, --after, --before, --limit or --last",
+                     event_filter_with_gaps(&p->filter));
+        return false;
     }
     if (wrong != NULL) {
         output_error(VERB, "%s", wrong);
@@ -309,9 +378,12 @@ static int run(struct replay *p)
         output_error(VERB, "%s", e.text);
         return r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     }
-    buf_init(&p->partial, LINE_BYTES_MAX);
+    buf_init(&p->partial, EVENT_LINE_BYTES_MAX);
     progress_start(&p->progress, "replaying", PROGRESS_EVENTS, 0);
-    int code = replay_all(p);
+    if (p->after != NULL) {
+        (void)snprintf(p->last_id.text, sizeof p->last_id.text, "%s", p->after);
+    }
+    int code = p->proof ? export_all(p) : replay_all(p);
     progress_end();
     buf_free(&p->partial);
     client_close(p->client);
@@ -326,6 +398,10 @@ int verb_replay(int argc, char **argv)
         EVENT_FILTER_OPTIONS(p.filter),
         OPTION_TEXT("until", &p.filter.until, "TIME",
                     "only events stored before this date or time"),
+        OPTION_TEXT("occurred-since", &p.filter.occurred_since, "TIME",
+                    "only events that occurred from this date or time on"),
+        OPTION_TEXT("occurred-until", &p.filter.occurred_until, "TIME",
+                    "only events that occurred before this date or time"),
         OPTION_TEXT("contains", &p.filter.contains, "TEXT",
                     "only events whose payload, as compact JSON, contains this text"),
         OPTION_TEXT("after", &p.after, "ID", "only events after this event ID"),
@@ -335,13 +411,18 @@ int verb_replay(int argc, char **argv)
         OPTION_U64("last", &p.last, "N", 1, UINT64_MAX, "the last N events, oldest first",
                    .given = &p.has_last),
         OPTION_SWITCH("all", &p.all, "to the end of the journal (default)"),
+        OPTION_SWITCH("proof", &p.proof,
+                      "add proofs that no event is missing or changed, for `tallyman check`"),
+        OPTION_U64("size", &p.size, "N", 1, INT64_MAX,
+                   "with --proof: use the checkpoint of the first N events instead of the latest"),
         CLIENT_OPTIONS(p.target),
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "",
         .about = "Prints the events committed so far as JSON lines, in journal order.\n"
-                 "An event must match each filter, or one value of a repeated filter.\n",
+                 "An event must match each filter, or one value of a repeated filter.\n"
+                 "An event occurred at its occurred_at, or when it was stored if it has none.\n",
         ARG_OPTIONS(options)};
     struct args args;
     int code = EXIT_USAGE;

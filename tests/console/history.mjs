@@ -57,6 +57,25 @@ export function historyTests() {
     await click('Dismiss');
   });
 
+  test('an imported log is searched by its own dates', async () => {
+    const times = ['2024-03-31T23:59:59.999999999Z', '1969-07-20T20:17:40Z', '2024-04-01T00:00:00Z', '2024-03-01T00:00:00Z'];
+    await post('/v1/events', { source: 'imported', batch_id: 'old',
+      events: times.map((time, n) => ({ stream: 'old', record_key: `old-${n}.`, kind: 'k', payload: n, occurred_at: time })) });
+    await page.setViewportSize({ width: 1280, height: 800 });
+    await open('history?source=imported&from=2024-03-01&to=2024-03-31');
+    await see('select days by the time occurred');
+    await page.getByLabel('Select days by').selectOption('Time occurred');
+    await click('Filter');
+    await see('2024-03-01 00:00:00 UTC', rows.first());
+    await page.reload();
+    await see('2024-03-31 23:59:59 UTC', rows.nth(1));
+    assert.equal(await page.getByLabel('Select days by').inputValue(), 'occurred');
+    await audit('history-occurred');
+    assert.deepEqual((await csvLines()).slice(1).map((line) => line.match(/old-\d/)[0]), ['old-3', 'old-0']);
+    await open('history?date=occurred&from=1969-07-20&to=1969-07-20');
+    await see('old-1.', rows.first());
+  });
+
   test('the history tells an erased payload from null, and names a wrong date in a link', async () => {
     await append('gone', 2, (n) => (n === 0 ? null : { name: 'secret' }));
     await server.cli('erase', '--source', 'audit', '--record-key', '=gone-1.', '--yes');

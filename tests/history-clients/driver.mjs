@@ -28,6 +28,10 @@ async function checkArguments() {
   const reader = client.replay({ source: 'times', since: time });
   assert.deepEqual(await list(reader, (e) => e.occurred_at), ['2001-01-01T10:00:00.000Z']);
   await assert.rejects(list(reader), /iterated once/);
+  const later = new Date(time.getTime() + 1);
+  for (const [occurredSince, occurredUntil, count] of [[time, later, 1], [later, undefined, 0], ['1969-01-01', time, 0]]) {
+    assert.equal((await list(client.replay({ source: 'times', occurredSince, occurredUntil }))).length, count);
+  }
   for (const lost of [new Map([[1, 2]]), new Set([1]), Promise.resolve(1), new Error('x'), new Date(NaN), 1n]) {
     await assert.rejects(client.append('a', [event({ lost })], { batchId: '2' }), /TypeError: lost: /);
   }

@@ -57,6 +57,9 @@ def arguments():
     client.append("times", [{**event(noon.date()), "occurred_at": noon}], batch_id="1")
     stored, = client.replay(source="times", since=noon)
     assert (stored["occurred_at"], stored["payload"]) == ("2001-01-01T10:00:00.000000Z", "2001-01-01")
+    later = noon + timedelta(microseconds=1)
+    for since, until, found in (noon, later, [stored]), (later, None, []), ("1969-01-01", noon.date(), []):
+        assert list(client.replay(source="times", occurred_since=since, occurred_until=until)) == found
     raises(ValueError, client.replay, since=noon.replace(tzinfo=None))
     raises(TypeError, client.append, "a", [event({1})], batch_id="2")
     raises(TypeError, client.append, "a", event(1), batch_id="2")

@@ -72,9 +72,11 @@ export class Client {
   }
 
   /** Iterates over the stored events that match. */
-  replay<P = unknown>({ after = null, last, recordKey, signal, ...filters }: ReplayOptions = {}): Reader<P> {
+  replay<P = unknown>(options: ReplayOptions = {}): Reader<P> {
+    const { after = null, last, occurredSince, occurredUntil, recordKey, signal, ...filters } = options;
+    const query = { record_key: recordKey, occurred_since: occurredSince, occurred_until: occurredUntil, ...filters };
     const operation = this.#operation(signal);
-    return new Reader(operation, replayPages<P>(operation, { record_key: recordKey, ...filters }, after, last), after);
+    return new Reader(operation, replayPages<P>(operation, query, after, last), after);
   }
 
   /** Iterates over the stored events that match, then over new ones. */

@@ -89,6 +89,10 @@ export interface ReplayOptions extends Filters, Abortable {
   last?: number;
   before?: string | null;
   until?: string | Date;
+  /** The earliest `occurred_at`. An event without one counts by its `observed_at`. */
+  occurredSince?: string | Date;
+  /** Only events that occurred before this time. */
+  occurredUntil?: string | Date;
   /** Text in the payload's compact JSON, such as `"actor":"u7"`. */
   contains?: string;
 }

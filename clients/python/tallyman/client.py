@@ -85,12 +85,14 @@ class Client:
 
     def replay(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
                since: Time = None, after: str | None = None, last: int | None = None, before: str | None = None,
-               until: Time = None, contains: str | None = None) -> Reader:
+               until: Time = None, contains: str | None = None, occurred_since: Time = None,
+               occurred_until: Time = None) -> Reader:
         """Iterates over the stored events that match."""
         if contains is not None:  # filters() would take a dict as a list of its keys
             contains = filter_text("contains", contains)
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after,
-                        before=before, until=until, contains=contains)
+                        before=before, until=until, contains=contains, occurred_since=occurred_since,
+                        occurred_until=occurred_until)
         operation = self._operation()
         return Reader(operation, partial(replay_pages, operation, {**query, "last": last}, {}), after)
 

@@ -15,6 +15,7 @@ import {
   loading,
   pageHeader,
   preview,
+  select,
   table,
 } from './components.js';
 import { csvButton } from './csv.js';
@@ -29,6 +30,11 @@ import { routeParams, setParams } from './route.js';
 
 const DAY_MS = 86400000;
 const DATE = { type: 'date', max: '9998-12-31' };
+/** @type {[value: string, label: string][]} */
+const DATES = [
+  ['', 'Time appended'],
+  ['occurred', 'Time occurred'],
+];
 
 /** @type {[name: string, label: string, attributes?: import('./dom.js').Attributes][]} */
 const FILTERS = [
@@ -36,6 +42,7 @@ const FILTERS = [
   ['stream', 'Stream'],
   ['kind', 'Kind'],
   ['record_key', 'Record key'],
+  ['date', 'Select days by'],
   ['from', 'First day (UTC)', DATE],
   ['to', 'Last day (UTC)', DATE],
   ['text', 'Payload contains', { placeholder: '"actor":"u7"' }],
@@ -83,15 +90,19 @@ const COLUMNS = [
   ],
   ['Kind', (event) => event.kind],
   ['Payload', (event) => div('three-lines', preview(payloadText(event))), 'wide'],
-  [
-    'Appended',
-    ({ observed_at: at }) => h('time', { title: at }, at.slice(0, 19).replace('T', ' '), ' UTC'),
-    'number',
-  ],
 ];
 
+/** @param {string} at */
+const utcTime = (at) => h('time', { title: at }, at.slice(0, 19).replace('T', ' '), ' UTC');
+
+/** @param {Json} params @returns {import('./components.js').Column} */
+const timeColumn = ({ date }) =>
+  date === 'occurred'
+    ? ['Occurred', (event) => utcTime(event.occurred_at ?? event.observed_at), 'number']
+    : ['Appended', (event) => utcTime(event.observed_at), 'number'];
+
 /** @param {Json} params */
-function queryOf({ source, stream, kind, record_key, text, from, to }) {
+function queryOf({ source, stream, kind, record_key, text, date, from, to }) {
   if (to && Number.isNaN(Date.parse(to))) {
     throw new RangeError('The last day must be a date like 2026-03-31.');
   }
@@ -99,7 +110,9 @@ function queryOf({ source, stream, kind, record_key, text, from, to }) {
     throw new RangeError('The first day is after the last day.');
   }
   const until = to && new Date(Date.parse(to) + DAY_MS).toISOString();
-  return { source, stream, kind, record_key, contains: text, since: from, until };
+  const period =
+    date === 'occurred' ? { occurred_since: from, occurred_until: until } : { since: from, until };
+  return { source, stream, kind, record_key, contains: text, ...period };
 }
 
 /** @param {string} label @param {boolean} enabled @param {Json} position */
@@ -129,7 +142,11 @@ function emptyHint(params) {
   if (params.text) {
     return 'The search is case-sensitive, and reads payloads as compact JSON. Inside a value, write a backslash as `\\\\` and a quotation mark as `\\"`.';
   }
-  if (FILTERS.some(([name]) => params[name])) return 'Filters match exactly, including case.';
+  if (params.date !== 'occurred' && (params.from || params.to)) {
+    return 'These days are those of the append. For imported events, select days by the time occurred.';
+  }
+  if (FILTERS.some(([name]) => name !== 'date' && params[name]))
+    return 'Filters match exactly, including case.';
   return 'Add events with `tallyman append` or `POST /v1/events`.';
 }
 
@@ -141,7 +158,7 @@ async function renderPage(params, signal) {
     return empty('No events', emptyHint(params), compactSearchButton(params.text));
   }
   return [
-    table(COLUMNS, events),
+    table([...COLUMNS, timeColumn(params)], events),
     (isPaged || hasOlder) &&
       div(
         'pager',
@@ -156,7 +173,12 @@ async function renderPage(params, signal) {
 /** @param {AbortSignal} signal */
 function eventList(signal) {
   const inputs = FILTERS.map(([name, , attributes]) =>
-    h('input', { name, type: 'search', autocapitalize: 'off', ...attributes }),
+    name === 'date'
+      ? Object.assign(
+          select(DATES, '', () => {}),
+          { name },
+        )
+      : h('input', { name, type: 'search', autocapitalize: 'off', ...attributes }),
   );
   const params = () => Object.fromEntries(routeParams());
   const state = div('');
@@ -173,7 +195,8 @@ function eventList(signal) {
   /** Only the newest page is polled, and never a search, which may read the whole history. */
   async function show() {
     const chosen = params();
-    const isLive = !(chosen.text || chosen.before || chosen.after || chosen.to);
+    const isSearch = chosen.text || (chosen.date === 'occurred' && chosen.from);
+    const isLive = !(isSearch || chosen.before || chosen.after || chosen.to);
     shown.abort();
     shown = new AbortController();
     const current = shown.signal;

@@ -6,7 +6,6 @@
 #include "base/base64.h"
 #include "base/text.h"
 #include "history/journal/chain.h"
-#include "os/text_file.h"
 #include "json/canon.h"
 #include "json/read.h"
 
@@ -84,22 +83,23 @@ static int read_path(struct slice *rest, struct slice label, struct log_proof *p
     return 0;
 }
 
-static bool is_origin(struct slice line, const struct note_verifier *v)
+static bool is_origin(struct slice line, const char *key_name)
 {
     for (size_t i = 0; i < line.len; i++) {
         if (line.ptr[i] <= ' ' || line.ptr[i] > '~') {
             return false;
         }
     }
-    return line.len < PROOF_ORIGIN_MAX && slice_starts(line, slice_cstr(v->name));
+    return line.len < PROOF_ORIGIN_MAX && slice_starts(line, slice_cstr(key_name));
 }
 
-static int read_checkpoint(struct slice text, const struct note_verifier *v, struct log_proof *p,
+static int read_checkpoint(struct slice text, const char *key_name, struct log_proof *p,
                            struct err *e)
 {
     struct slice origin = text_take_until(&text, '\n');
 
-    if (!is_origin(origin, v) || !log_proof_read_number(text_take_until(&text, '\n'), &p->size) ||
+    if (!is_origin(origin, key_name) ||
+        !log_proof_read_number(text_take_until(&text, '\n'), &p->size) ||
         !read_hash(text_take_until(&text, '\n'), &p->root) || text.len > 0) {
         return refuse(e, "the signed text is not a checkpoint");
     }
@@ -123,11 +123,12 @@ static int read_lines(struct slice rest, const struct note_verifier *v, struct l
     } else if (slice_starts(rest, SLICE(NOTE_RECEIPT_TAG))) {
         p->kind = PROOF_RECEIPT;
     } else if (!slice_starts(rest, SLICE("tallyman/"))) {
-        r = refuse(e, "it does not begin like a checkpoint, a proof or a signed receipt");
+        r = refuse(e,
+                   "it does not begin like a checkpoint, a proof, an export or a signed receipt");
     }
     r = r != 0 ? r : note_open(rest, v, &text, e);
     if (r != 0 || p->kind != PROOF_RECEIPT) {
-        return r != 0 ? r : read_checkpoint(text, v, p, e);
+        return r != 0 ? r : read_checkpoint(text, v->name, p, e);
     }
     (void)text_take_until(&text, '\n');
     buf_put_slice(&p->subject, slice_trim(text));
@@ -153,6 +154,53 @@ static int read_text(struct slice input, const struct note_verifier *v, struct l
     int r = lines.failed ? no_memory(e) : read_lines(buf_slice(&lines), v, p, e);
     buf_free(&lines);
     return r;
+}
+
+int log_proof_open_inclusion(struct slice field, const struct note_verifier *v,
+                             struct log_proof *out, struct err *e)
+{
+    struct slice escaped;
+    struct buf text = {0};
+
+    *out = (struct log_proof){0};
+    if (!json_string_raw(field, &escaped)) {
+        return refuse(e, "the proof is not a JSON string");
+    }
+    json_unescape(escaped, &text);
+    int r = text.failed ? no_memory(e) : read_text(buf_slice(&text), v, out, e);
+    buf_free(&text);
+    if (r == 0 && out->kind != PROOF_INCLUSION) {
+        r = refuse(e, "the proof is not an inclusion proof");
+    }
+    return r;
+}
+
+int log_proof_peek_inclusion(struct slice text, struct log_proof *out, struct err *e)
+{
+    *out = (struct log_proof){.kind = PROOF_INCLUSION};
+    if (!slice_starts(text, SLICE(INCLUSION_TAG))) {
+        return refuse(e, "it is not an inclusion proof");
+    }
+    (void)text_take_until(&text, '\n');
+    int r = read_path(&text, SLICE("index "), out, e);
+    if (r != 0) {
+        return r;
+    }
+    const char *gap = memmem(text.ptr, text.len, "\n\n", 2);
+    if (gap == NULL) {
+        return refuse(e, "there is no signature after an empty line");
+    }
+    r = read_checkpoint(slice_of(text.ptr, (size_t)(gap - text.ptr)), "tallyman/", out, e);
+    if (r == 0 && out->position >= out->size) {
+        r = refuse(e, "the index is outside the checkpoint");
+    }
+    return r;
+}
+
+bool log_proof_same_checkpoint(const struct log_proof *a, const struct log_proof *b)
+{
+    return strcmp(a->origin, b->origin) == 0 && a->size == b->size &&
+           merkle_equal(a->root, b->root);
 }
 
 /* ---- an event with its proof ---- */
@@ -208,10 +256,9 @@ static bool is_hex_of(struct slice hex, const uint8_t hash[SHA256_LEN])
     return hex_decode(given, hex, SHA256_LEN) && memcmp(given, hash, SHA256_LEN) == 0;
 }
 
-static int check_event(struct slice object, struct log_proof *p, struct err *e)
+int log_event_open(struct slice object, struct buf *scratch, struct log_event *out, struct err *e)
 {
     struct event ev = {0};
-    struct buf scratch = {0};
     uint8_t hash[SHA256_LEN];
     int r = read_event(object, &ev, e);
 
@@ -219,20 +266,43 @@ static int check_event(struct slice object, struct log_proof *p, struct err *e)
         return r;
     }
     sha256_once(ev.payload, hash);
-    p->has_payload = is_hex_of(ev.envelope.content_hash, hash);
-    if (!p->has_payload && ev.payload.len > 0 && json_type_of(ev.payload) != JSON_NULL) {
+    *out = (struct log_event){.has_payload = is_hex_of(ev.envelope.content_hash, hash)};
+    if (!out->has_payload && ev.payload.len > 0 && json_type_of(ev.payload) != JSON_NULL) {
         return refuse(e, "the payload does not match its content_hash");
     }
-    bool hashed = chain_event_hash(&ev.envelope, &scratch, hash);
-    buf_free(&scratch);
-    buf_put_slice(&p->subject, object);
-    if (!hashed || p->subject.failed) {
+    if (!chain_event_hash(&ev.envelope, scratch, hash)) {
         return no_memory(e);
     }
     if (!is_hex_of(ev.event_hash, hash)) {
         return refuse(e, "the event does not match its event_hash");
     }
-    return merkle_includes(p->size, p->root, p->position, merkle_leaf(hash), &p->path)
+    if (!uuid7_parse(ev.envelope.event_id, &(struct uuid){0}) ||
+        !timefmt_valid_occurred_at(ev.envelope.observed_at) ||
+        ev.envelope.observed_at.len != TIMEFMT_MS_LEN) {
+        return refuse(e, "the event has a malformed \"event_id\" or \"observed_at\"");
+    }
+    out->leaf = merkle_leaf(hash);
+    memcpy(out->id, ev.envelope.event_id.ptr, UUID_TEXT_LEN);
+    memcpy(out->observed_at, ev.envelope.observed_at.ptr, TIMEFMT_MS_LEN);
+    return 0;
+}
+
+static int check_event(struct slice object, struct log_proof *p, struct err *e)
+{
+    struct log_event event = {0};
+    struct buf scratch = {0};
+    int r = log_event_open(object, &scratch, &event, e);
+
+    buf_free(&scratch);
+    if (r != 0) {
+        return r;
+    }
+    p->has_payload = event.has_payload;
+    buf_put_slice(&p->subject, object);
+    if (p->subject.failed) {
+        return no_memory(e);
+    }
+    return merkle_includes(p->size, p->root, p->position, event.leaf, &p->path)
                ? 0
                : refuse(e, "the proof does not lead from the event to the signed root");
 }
@@ -241,8 +311,7 @@ static int read_canonical(struct slice object, const struct note_verifier *v, st
                           struct err *e)
 {
     struct json_iter it = json_iter_object(object);
-    struct slice name, event, value, escaped;
-    struct buf text = {0};
+    struct slice name, event, proof, value;
 
     if (json_member(object, SLICE("chain_head"), &value)) {
         return refuse(e, "it is a signed head, which `tallyman verify --head` checks; get a "
@@ -252,19 +321,15 @@ static int read_canonical(struct slice object, const struct note_verifier *v, st
         return refuse(e, "the receipt has no signature; get one with `tallyman receipt --signed`");
     }
     if (json_member(object, SLICE("event_hash"), &value)) {
-        return refuse(e, "the event comes without its proof; get both with `tallyman proof`");
+        return refuse(e, "the event comes without its proof; get both with `tallyman proof`, or "
+                         "export a period with `tallyman replay --proof`");
     }
     if (!json_next_member(&it, &name, &event) || !slice_eq(name, SLICE("event")) ||
-        !json_next_member(&it, &name, &value) || !slice_eq(name, SLICE("proof")) ||
-        !json_string_raw(value, &escaped) || json_next_member(&it, &name, &value)) {
+        !json_next_member(&it, &name, &proof) || !slice_eq(name, SLICE("proof")) ||
+        json_next_member(&it, &name, &value)) {
         return refuse(e, "expected a JSON object with only the fields \"event\" and \"proof\"");
     }
-    json_unescape(escaped, &text);
-    int r = text.failed ? no_memory(e) : read_text(buf_slice(&text), v, p, e);
-    buf_free(&text);
-    if (r == 0 && p->kind != PROOF_INCLUSION) {
-        r = refuse(e, "the field \"proof\" is not an inclusion proof");
-    }
+    int r = log_proof_open_inclusion(proof, v, p, e);
     return r != 0 ? r : check_event(event, p, e);
 }
 
@@ -302,22 +367,6 @@ int log_proof_open(struct slice input, const struct note_verifier *v, struct log
                       "prints");
     }
     return r;
-}
-
-int log_proof_load(const char *path, const struct note_verifier *v, struct log_proof *out,
-                   struct err *e)
-{
-    struct buf input = {0};
-    struct err cause = {0};
-    int r = strcmp(path, "-") == 0 ? text_file_load_fd(0, path, PROOF_FILE_MAX, &input, e)
-                                   : text_file_load(path, PROOF_FILE_MAX, &input, e);
-
-    *out = (struct log_proof){0};
-    if (r == 0 && log_proof_open(buf_slice(&input), v, out, &cause) != 0) {
-        r = err_set(e, cause.code, "%.120s: %s", path, cause.text);
-    }
-    buf_free(&input);
-    return r == ERR_BODY_TOO_LARGE || r == ERR_INVALID_ENCODING ? ERR_CORRUPT : r;
 }
 
 void log_proof_free(struct log_proof *p)

@@ -4,13 +4,27 @@
 #define INGEST_HISTORY_LOG_PROOF_H
 
 #include "base/note.h"
+#include "base/timefmt.h"
+#include "base/uuid.h"
 #include "history/journal/merkle.h"
 
 #define PROOF_TEXT_MAX   (64u << 10) /* without the event */
-#define PROOF_FILE_MAX   (64u << 20) /* with it, even if indented or escaped */
 #define PROOF_ORIGIN_MAX 128
 
-enum log_proof_kind { PROOF_CHECKPOINT, PROOF_INCLUSION, PROOF_CONSISTENCY, PROOF_RECEIPT };
+enum log_proof_kind {
+    PROOF_CHECKPOINT,
+    PROOF_INCLUSION,
+    PROOF_CONSISTENCY,
+    PROOF_RECEIPT,
+    PROOF_EXPORT
+};
+
+/* An event that matches its hashes. */
+struct log_event {
+    struct merkle_hash leaf;
+    char id[UUID_TEXT_LEN + 1], observed_at[TIMEFMT_MS_LEN + 1];
+    bool has_payload;
+};
 
 struct log_proof {
     enum log_proof_kind kind;
@@ -21,7 +35,12 @@ struct log_proof {
     struct merkle_path path;
     /* Set by log_proof_open. */
     struct buf subject; /* the event as canonical JSON, or the receipt */
-    bool has_payload;
+    bool has_payload;   /* of an export: every event has its payload */
+    /* Only of an export, whose first event is at `position`. */
+    struct {
+        uint64_t events, absent_payloads;
+        struct log_event first, last;
+    } period;
 };
 
 /* Appends and signs a checkpoint or a proof. The caller checks out->failed. */
@@ -32,10 +51,20 @@ void log_proof_put(struct buf *out, const struct log_proof *p, const struct ed25
  * malformed or does not verify, or ERR_NO_MEMORY. Call log_proof_free in every case. */
 int log_proof_open(struct slice input, const struct note_verifier *v, struct log_proof *out,
                    struct err *e) MUST_CHECK;
-/* The same for a file, as text_file.h reads it. The error names the file. */
-int log_proof_load(const char *path, const struct note_verifier *v, struct log_proof *out,
-                   struct err *e) MUST_CHECK;
 void log_proof_free(struct log_proof *p);
+
+/* Reads an inclusion proof from the canonical JSON string in `field`, and verifies its signature.
+ * Errors and clean-up are those of log_proof_open. */
+int log_proof_open_inclusion(struct slice field, const struct note_verifier *v,
+                             struct log_proof *out, struct err *e) MUST_CHECK;
+/* Reads the position and checkpoint of an inclusion proof's text, and verifies nothing. */
+int log_proof_peek_inclusion(struct slice text, struct log_proof *out, struct err *e) MUST_CHECK;
+bool log_proof_same_checkpoint(const struct log_proof *a, const struct log_proof *b);
+
+/* Recomputes the hashes of an event in canonical JSON. `scratch` is reused between calls. Returns
+ * ERR_CORRUPT or ERR_NO_MEMORY. */
+int log_event_open(struct slice object, struct buf *scratch, struct log_event *out,
+                   struct err *e) MUST_CHECK;
 
 /* Returns 0 if p's tree begins with old's, and ERR_CORRUPT if it does not. Returns ERR_USAGE if p
  * lacks the consistency proof that would decide it. */

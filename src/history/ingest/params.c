@@ -29,6 +29,8 @@ int history_unknown_parameter(struct slice name, struct err *e)
     X(source)            \
     X(stream)            \
     X(record_key)        \
+    X(occurred_since)    \
+    X(occurred_until)    \
     X(kind) X(after) X(limit) X(follow) X(last) X(since) X(before) X(until) X(contains)
 
 enum replay_param {
@@ -111,42 +113,43 @@ static bool take_offset(struct slice *time, int64_t *offset_ms)
     return valid;
 }
 
-/* A UTC date or an RFC 3339 time, rounded up to the milliseconds that observed_at has. */
-static bool parse_time(struct slice v, uint64_t *out)
+/* A UTC date or an RFC 3339 time. */
+static bool parse_time(struct slice v, struct instant *out)
 {
     char utc[48];
-    char fraction[] = "000000000";
     int64_t offset_ms = 0;
-    uint64_t ms = 0;
     bool is_date = v.len == strlen("2026-01-31");
     if (!is_date && (v.len < 20 || v.len > 40 || !take_offset(&v, &offset_ms))) {
         return false;
     }
     (void)snprintf(utc, sizeof utc, "%.*s%sZ", (int)v.len, v.ptr, is_date ? "T00:00:00" : "");
-    if (memchr(v.ptr, '\0', v.len) != NULL || !timefmt_valid_occurred_at(slice_cstr(utc))) {
+    if (memchr(v.ptr, '\0', v.len) != NULL || !timefmt_parse_instant(slice_cstr(utc), out)) {
         return false;
     }
-    if (v.len > 20) {
-        memcpy(fraction, v.ptr + 20, v.len - 20);
-    }
-    (void)snprintf(utc + 19, sizeof utc - 19, ".%.3sZ", fraction);
-    if (timefmt_parse_ms(slice_cstr(utc), &ms)) { /* else it is before 1970 */
-        int64_t at = (int64_t)ms - offset_ms + (strcmp(fraction + 3, "000000") != 0);
-        ms = at > 0 ? (uint64_t)at : 0;
-    }
-    *out = ms < TIMEFMT_MS_END ? ms : TIMEFMT_MS_END - 1;
+    out->seconds -= offset_ms / 1000;
     return true;
 }
 
-static int set_time(const char *name, struct slice v, uint64_t *ms, struct err *e)
+static int set_time(const char *name, struct slice v, struct instant *out, struct err *e)
 {
-    if (!parse_time(v, ms)) {
+    if (!parse_time(v, out)) {
         return err_set(e, ERR_INVALID_REPLAY_REQUEST,
                        "%s must be like 2026-01-31, 2026-01-31T12:00:00Z or "
                        "2026-01-31T12:00:00+01:00 (in a URL, + is %%2B)",
                        name);
     }
     return 0;
+}
+
+/* Rounds the time up to the milliseconds that observed_at has, and keeps it within their range. */
+static int set_observed(const char *name, struct slice v, uint64_t *out, struct err *e)
+{
+    struct instant time = {0};
+    int r = set_time(name, v, &time, e);
+    int64_t signed_ms = time.seconds * 1000 + (time.nanoseconds + 999999) / 1000000;
+    uint64_t ms = signed_ms > 0 ? (uint64_t)signed_ms : 0;
+    *out = ms < TIMEFMT_MS_END ? ms : TIMEFMT_MS_END - 1;
+    return r;
 }
 
 static int set_contains(struct history_params *p, struct slice v, struct err *e)
@@ -193,10 +196,16 @@ static int set_param(const struct history *h, struct history_params *p, enum rep
                    : err_set(e, ERR_INVALID_REPLAY_REQUEST, "last must be a number from 1 to %u",
                              h->options.replay_max_limit);
     case PARAM_since:
-        return set_time("since", v, &p->filter.since_ms, e);
+        return set_observed("since", v, &p->filter.since_ms, e);
     case PARAM_until:
         p->filter.has_until = true;
-        return set_time("until", v, &p->filter.until_ms, e);
+        return set_observed("until", v, &p->filter.until_ms, e);
+    case PARAM_occurred_since:
+        p->filter.has_occurred_since = true;
+        return set_time("occurred_since", v, &p->filter.occurred_since, e);
+    case PARAM_occurred_until:
+        p->filter.has_occurred_until = true;
+        return set_time("occurred_until", v, &p->filter.occurred_until, e);
     case PARAM_before:
         return uuid7_parse(v, &p->filter.before)
                    ? 0
@@ -261,6 +270,9 @@ int history_params_read(const struct history *h, struct http_request *req, struc
     if (p->follow &&
         (seen & (1u << PARAM_before | 1u << PARAM_until | 1u << PARAM_contains)) != 0) {
         return bad(e, "before, until and contains cannot be combined with follow");
+    }
+    if (p->follow && (p->filter.has_occurred_since || p->filter.has_occurred_until)) {
+        return bad(e, "occurred_since and occurred_until cannot be combined with follow");
     }
     if (p->last != 0) {
         p->limit = p->last;

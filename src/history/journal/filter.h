@@ -7,6 +7,7 @@
 
 #include "base/slice.h"
 #include "base/text.h"
+#include "base/timefmt.h"
 #include "base/uuid.h"
 #include "history/journal/line.h"
 #include "history/journal/sources.h"
@@ -23,6 +24,9 @@ struct journal_filter {
     struct uuid before;    /* exclusive; zero for none */
     uint64_t until_ms;     /* exclusive, if has_until */
     bool has_until;
+    /* Bounds of occurred_at, or of observed_at where that is absent. The second is exclusive. */
+    struct instant occurred_since, occurred_until;
+    bool has_occurred_since, has_occurred_until;
 };
 
 static inline bool filter_allows(struct slice list, struct slice value)

@@ -172,3 +172,49 @@ bool merkle_extends(uint64_t size, struct merkle_hash root, uint64_t old,
     return ascend(&a, path, complete ? 0 : 1) && merkle_equal(a.whole, root) &&
            merkle_equal(a.left, old_root);
 }
+
+static bool has_bit(uint64_t n, unsigned level)
+{
+    return (n >> level) % 2 == 1;
+}
+
+struct merkle_prefix merkle_prefix_before(uint64_t size, uint64_t index,
+                                          const struct merkle_path *path)
+{
+    struct merkle_prefix p = {.size = index};
+    unsigned used = 0;
+
+    ensure(index < size && size <= MERKLE_SIZE_MAX);
+    for (unsigned level = 0; index >> level != 0; level++) {
+        if (has_bit(index, level)) {
+            ensure(used < path->count);
+            p.hashes[level] = path->hashes[used++];
+        } else if (index >> level != (size - 1) >> level) {
+            used++; /* a sibling on the right */
+        }
+    }
+    return p;
+}
+
+void merkle_prefix_add(struct merkle_prefix *p, struct merkle_hash leaf)
+{
+    struct merkle_hash hash = leaf;
+    unsigned level = 0;
+
+    ensure(p->size < MERKLE_SIZE_MAX);
+    for (; has_bit(p->size, level); level++) {
+        hash = merkle_parent(p->hashes[level], hash);
+    }
+    p->hashes[level] = hash;
+    p->size++;
+}
+
+bool merkle_prefix_equal(const struct merkle_prefix *a, const struct merkle_prefix *b)
+{
+    bool equal = a->size == b->size;
+
+    for (unsigned level = 0; equal && level < MERKLE_PATH_MAX; level++) {
+        equal = !has_bit(a->size, level) || merkle_equal(a->hashes[level], b->hashes[level]);
+    }
+    return equal;
+}

@@ -48,4 +48,17 @@ bool merkle_includes(uint64_t size, struct merkle_hash root, uint64_t index,
 bool merkle_extends(uint64_t size, struct merkle_hash root, uint64_t old,
                     struct merkle_hash old_root, const struct merkle_path *path);
 
+/* A tree's first `size` leaves, as the hashes of their complete subtrees: hashes[level] is valid if
+ * that bit of `size` is set. */
+struct merkle_prefix {
+    uint64_t size;
+    struct merkle_hash hashes[MERKLE_PATH_MAX];
+};
+
+/* The leaves before `index`, from a path that merkle_includes has accepted for this size. */
+struct merkle_prefix merkle_prefix_before(uint64_t size, uint64_t index,
+                                          const struct merkle_path *path);
+void merkle_prefix_add(struct merkle_prefix *p, struct merkle_hash leaf);
+bool merkle_prefix_equal(const struct merkle_prefix *a, const struct merkle_prefix *b);
+
 #endif

@@ -216,12 +216,25 @@ static bool payload_contains(struct slice payload, struct slice text)
            !erasure_is_blank(payload);
 }
 
+static bool occurred_within(const struct journal_filter *f, const struct line *l)
+{
+    if (!f->has_occurred_since && !f->has_occurred_until) {
+        return true;
+    }
+    struct slice text = l->occurred_at.len > 0 ? line_inner(l->occurred_at) : l->observed_at;
+    struct instant at;
+    return timefmt_parse_instant(text, &at) &&
+           (!f->has_occurred_since || !instant_is_before(at, f->occurred_since)) &&
+           (!f->has_occurred_until || instant_is_before(at, f->occurred_until));
+}
+
 bool reader_matches(const struct journal_reader *r, const struct line *l)
 {
     const struct journal_filter *f = &r->filter;
     return filter_allows(f->record_key, l->record_key) && filter_allows(f->stream, l->stream) &&
            filter_allows(f->source, l->source) && filter_allows(f->kind, l->kind) &&
            filter_shows(f, l->source, l->stream) && !is_earlier(l, r->since) &&
+           occurred_within(f, l) &&
            (f->contains.len == 0 || payload_contains(l->payload, f->contains));
 }
 

@@ -65,6 +65,7 @@ def test_reads_show_its_sources_and_the_erasures(server):
     expected = ["crm/s", "shop/s", "system/tallyman.erasures"]
     for query, rows in [("", expected), ("last=2", expected[1:]), ("source=system", expected[2:]),
                         ("record_key=payroll", []), ("source=shop", ["shop/s"]),
+                        ("occurred_since=1969-01-01", expected), ("occurred_until=9000-01-01&last=2", expected[1:]),
                         ("contains=payroll", []), ("record_key=payroll-1", [])]:
         response = server.get("/v1/events?" + query, headers=key)
         assert names(response.json["events"]) == rows and b"payroll" not in response.body, query

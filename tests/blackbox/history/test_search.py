@@ -1,7 +1,9 @@
-"""`before`, `until` and `contains`, compared with a plain scan."""
+"""`before`, `until`, `contains` and the bounds of `occurred_at`, compared with a plain scan."""
+import datetime
 import itertools
 import json
 import random
+import re
 import urllib.parse
 
 import pytest
@@ -81,6 +83,64 @@ def test_every_combination_matches_a_scan(make_server, state):
             assert read_ids(server, {**query, "last": count}) == expected[-count:], (query, count)
         results.append(bool(expected))
     assert sum(results) > len(results) / 2
+
+
+def nanoseconds(time):
+    """Of a date or an RFC 3339 time. The calendar repeats after 400 years, which brings the year 0 into range."""
+    year, day, clock, fraction, offset = re.fullmatch(r"(\d{4})(.{6})(T.{8})?\.?(\d*)Z?(.*)", time).groups()
+    cycles, year = divmod(int(year), 400)
+    parsed = datetime.datetime.fromisoformat(f"{2000 + year}{day}{clock or 'T00:00:00'}{offset or '+00:00'}")
+    return (int(parsed.timestamp()) + (cycles - 5) * 146097 * 86400) * 10**9 + int(fraction.ljust(9, "0"))
+
+
+@pytest.mark.parametrize("sealed", [False, True])
+def test_occurred_bounds_are_exact_for_every_time(make_server, sealed):
+    chance = random.Random(1)
+    server = make_server("--generation-bytes", "64KiB")
+    seconds = ["0000-01-01T00:00:00", "0000-02-29T12:00:00", "1899-12-31T23:59:59", "1969-12-31T23:59:59",
+               "1970-01-01T00:00:00", "2024-02-29T23:59:59", "2024-03-01T00:00:00", "9999-12-31T23:59:59"]
+    fractions = ["", ".0", ".000000001", ".0005", ".001", ".5", ".500000000", ".999999999"]
+    times = [second + fraction for second in seconds for fraction in fractions]
+    stored = [event(occurred_at=time + "Z", kind=chance.choice("ab")) for time in times * 2] + [event(kind="a")] * 8
+    chance.shuffle(stored)
+    for at in range(0, len(stored), 20):
+        assert server.append(batch(f"b{at}", *stored[at:at + 20])).status == 200
+    if sealed:
+        server.cli("seal", check=0)
+    events = replay_all(server)
+    occurred = {e["event_id"]: nanoseconds(e.get("occurred_at", e["observed_at"])) for e in events}
+    bounds = [time + "Z" for time in times] + [second[:10] for second in seconds]
+    bounds += [time + offset for time in times[::7] for offset in ("+00:01", "-23:59")]
+    bounds += [e["observed_at"] for e in events if "occurred_at" not in e]
+    queries = [{name: bound} for bound in bounds for name in ("occurred_since", "occurred_until")]
+    queries += [{"occurred_since": chance.choice(bounds), "occurred_until": chance.choice(bounds), "kind": "a"}
+                for _ in range(40)]
+    for query in queries:
+        since = nanoseconds(query["occurred_since"]) if "occurred_since" in query else -10**30
+        until = nanoseconds(query["occurred_until"]) if "occurred_until" in query else 10**30
+        expected = [e["event_id"] for e in events
+                    if since <= occurred[e["event_id"]] < until and query.get("kind", e["kind"]) == e["kind"]]
+        assert read_ids(server, {**query, "limit": 100}) == expected, query
+        assert read_ids(server, {**query, "last": 3}) == expected[-3:], query
+
+
+def test_replay_finds_an_imported_record_by_its_own_dates(make_server):
+    server = make_server()
+    server.append(batch("b", event(0, key="c1", occurred_at="2024-03-09T08:00:00Z"),
+                        event(1, key="c1", occurred_at="2025-06-01T08:00:00Z"), event(2, key="c1")))
+
+    def numbers(*options):
+        lines = server.cli("replay", *options, check=0).stdout.splitlines()
+        return [json.loads(line)["payload"]["n"] for line in lines]
+
+    assert numbers("--record-key", "c1", "--last", "1", "--occurred-until", "2025-01-01") == [0]
+    assert numbers("--occurred-since", "2025-01-01") == [1, 2]
+    assert numbers("--until", "2025-01-01") == []
+    for name in "occurred_since", "occurred_until":
+        for value in ("", "2024-03", "2023-02-29", "2024-03-01T00:00:60Z", "2024-03-01&follow=true",
+                      f"2024-03-01&{name}=2024-03-01"):
+            response = server.get(f"/v1/events?{name}={value}")
+            assert response.status == 400 and name in response.json["message"], value
 
 
 def test_a_long_search_gives_way_and_ends_with_its_client(make_server):

@@ -1,0 +1,174 @@
+/* An inclusion proof holds the hashes of everything to the left of its event. The verifier starts
+ * from those of the first proof and adds each event. The result equals those of the last proof plus
+ * its event only if the events are exactly the tree's leaves between the two. */
+#include "history/ingest/log_export.h"
+
+#include <inttypes.h>
+
+#include "json/canon.h"
+#include "json/read.h"
+#include "json/write.h"
+
+#define EXPORT_TYPE "\"tallyman/export/v1\""
+
+static const char *const proof_fields[] = {
+    [EXPORT_FIRST] = "first_proof", [EXPORT_LAST] = "last_proof"};
+
+void log_export_put_proof(struct buf *out, enum log_export_end end, struct slice proof)
+{
+    buf_printf(out, "{\"%s\":", proof_fields[end]);
+    json_put_string(out, proof);
+    buf_put_cstr(out, ",\"type\":" EXPORT_TYPE "}\n");
+}
+
+bool log_export_has_proof(struct slice text, enum log_export_end end)
+{
+    struct slice unused;
+
+    return json_member(text, slice_cstr(proof_fields[end]), &unused);
+}
+
+static int refuse(struct err *e, const char *why)
+{
+    return err_set(e, ERR_CORRUPT, "%s", why);
+}
+
+static int open_proof(const struct log_export *x, struct slice object, enum log_export_end end,
+                      struct log_proof *out, struct err *e)
+{
+    struct json_iter it = json_iter_object(object);
+    struct slice name, proof, type;
+
+    if (!json_next_member(&it, &name, &proof) || !slice_eq(name, slice_cstr(proof_fields[end])) ||
+        !json_next_member(&it, &name, &type) || !slice_eq(name, SLICE("type")) ||
+        !slice_eq(type, SLICE(EXPORT_TYPE)) || json_next_member(&it, &name, &type)) {
+        return err_set(e, ERR_CORRUPT,
+                       "expected an object with only the fields \"%s\" and \"type\":" EXPORT_TYPE,
+                       proof_fields[end]);
+    }
+    return log_proof_open_inclusion(proof, x->verifier, out, e);
+}
+
+static int take_event(struct log_export *x, struct slice object, struct err *e)
+{
+    struct log_proof *p = x->result;
+    struct log_event event = {0};
+    int r = log_event_open(object, &x->scratch, &event, e);
+
+    if (r != 0) {
+        return r;
+    }
+    if (p->period.events == 0) {
+        if (!merkle_includes(p->size, p->root, p->position, event.leaf, &p->path)) {
+            return refuse(e, "the first proof does not lead from this event to the signed root");
+        }
+        x->leaves = merkle_prefix_before(p->size, p->position, &p->path);
+        p->period.first = event;
+    } else if (strcmp(event.id, p->period.last.id) <= 0) {
+        return refuse(e, "the event is repeated or out of order");
+    } else if (x->leaves.size == p->size) {
+        return refuse(e, "the export has more events than its checkpoint covers");
+    }
+    merkle_prefix_add(&x->leaves, event.leaf);
+    p->period.last = event;
+    p->period.events++;
+    p->period.absent_payloads += event.has_payload ? 0 : 1;
+    return 0;
+}
+
+static int check_last_proof(const struct log_export *x, const struct log_proof *last, struct err *e)
+{
+    const struct log_proof *p = x->result;
+
+    if (!log_proof_same_checkpoint(p, last)) {
+        return refuse(e, "the first and last proofs have different checkpoints");
+    }
+    if (p->period.events == 0) {
+        return refuse(e, "the export has no events");
+    }
+    if (last->position + 1 != x->leaves.size) {
+        return err_set(e, ERR_CORRUPT,
+                       "events were removed or added: the export has %" PRIu64
+                       ", but its proofs are for the indexes %" PRIu64 " to %" PRIu64,
+                       p->period.events, p->position, last->position);
+    }
+    if (!merkle_includes(p->size, p->root, last->position, p->period.last.leaf, &last->path)) {
+        return refuse(e, "the last proof does not lead from the last event to the signed root");
+    }
+    struct merkle_prefix proven = merkle_prefix_before(p->size, last->position, &last->path);
+    merkle_prefix_add(&proven, p->period.last.leaf);
+    if (!merkle_prefix_equal(&proven, &x->leaves)) {
+        return refuse(e, "the events do not lead to the signed root: one of them was replaced");
+    }
+    return 0;
+}
+
+static int take_last_proof(struct log_export *x, struct slice object, struct err *e)
+{
+    struct log_proof last = {0};
+    int r = open_proof(x, object, EXPORT_LAST, &last, e);
+
+    r = r != 0 ? r : check_last_proof(x, &last, e);
+    log_proof_free(&last);
+    if (r == 0) {
+        x->result->kind = PROOF_EXPORT;
+        x->result->has_payload = x->result->period.absent_payloads == 0;
+        x->state = EXPORT_CLOSED;
+    }
+    return r;
+}
+
+/* The canonical form undoes any reformatting, and refuses duplicate fields. */
+static int canonicalize(struct log_export *x, struct slice line, struct err *e)
+{
+    struct canon_error flaw = {0};
+
+    x->canon = x->canon != NULL ? x->canon : canon_new();
+    buf_clear(&x->object);
+    int r = x->canon != NULL ? canon_json(x->canon, line, &x->object, &flaw) : ERR_NO_MEMORY;
+    if (r == ERR_NO_MEMORY) {
+        return err_set(e, r, "out of memory for an event");
+    }
+    if (r != 0) {
+        return err_set(e, ERR_CORRUPT, "invalid JSON at byte %" PRIu64 ": %s", flaw.offset,
+                       flaw.text);
+    }
+    return 0;
+}
+
+int log_export_take(struct log_export *x, struct slice line, struct err *e)
+{
+    if (x->state == EXPORT_CLOSED) {
+        return refuse(e, "the file continues after the export's last proof");
+    }
+    int r = canonicalize(x, line, e);
+    if (r != 0) {
+        return r;
+    }
+    struct slice object = buf_slice(&x->object);
+    if (x->state == EXPORT_EMPTY) {
+        x->state = EXPORT_OPEN;
+        return open_proof(x, object, EXPORT_FIRST, x->result, e);
+    }
+    /* An event's first field in canonical order. This spares searching each event for a proof. */
+    if (!slice_starts(object, SLICE("{\"batch_id\":")) &&
+        log_export_has_proof(object, EXPORT_LAST)) {
+        return take_last_proof(x, object, e);
+    }
+    return take_event(x, object, e);
+}
+
+int log_export_finish(const struct log_export *x, struct err *e)
+{
+    if (x->state != EXPORT_CLOSED) {
+        return refuse(e, "the export is incomplete: it ends without its last proof");
+    }
+    return 0;
+}
+
+void log_export_free(struct log_export *x)
+{
+    canon_free(x->canon);
+    buf_free(&x->object);
+    buf_free(&x->scratch);
+}
