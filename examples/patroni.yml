@@ -11,6 +11,7 @@ bootstrap:
     maximum_lag_on_syncnode: 67108864
     maximum_lag_on_failover: 1099511627776
     check_timeline: true
+    failsafe_mode: true
     ttl: 20
     loop_wait: 1
     retry_timeout: 4
