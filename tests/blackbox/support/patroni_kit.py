@@ -20,8 +20,8 @@ ETCD = "etcd=3.4.16"
 SERVERS = range(3)
 
 
-def call(port: int, path: str, body: object = None) -> Any:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)) as connection:
+def call(host: str, port: int, path: str, body: object = None) -> Any:
+    with contextlib.closing(http.client.HTTPConnection(host, port, timeout=HANG_SECONDS)) as connection:
         connection.request("POST" if body else "GET", path, json.dumps(body) if body else None)
         return json.load(connection.getresponse())
 
@@ -60,7 +60,7 @@ class Patroni(Postgres):
         self.shared_buffers = shared_buffers
         self.options = "sslmode=disable"
         self.secret = secrets.token_hex()
-        self.etcd: subprocess.Popen[bytes] | None = None
+        self.etcd: list[subprocess.Popen[bytes]] = []
         self.etcd_port, self.peer_port, *ports = (free_port() for _ in range(8))
         self.ports, self.api_ports = ports[:3], ports[3:]
 
@@ -68,9 +68,9 @@ class Patroni(Postgres):
         try:
             self.stop(*self.processes)
         finally:
-            if self.etcd:
-                self.etcd.kill()
-                self.etcd.wait(HANG_SECONDS)
+            for member in self.etcd:
+                member.kill()
+                member.wait(HANG_SECONDS)
             shutil.rmtree(self.root)
 
     def create(self) -> None:
@@ -93,26 +93,36 @@ class Patroni(Postgres):
                  "GRANT CREATE ON SCHEMA public TO tallyman")
 
     def start_etcd(self) -> None:
-        def healthy() -> bool:
-            with contextlib.suppress(OSError):
-                return bool(call(self.etcd_port, "/health")["health"] == "true")
-            return False
+        self.start_etcd_member("127.0.0.1", ["127.0.0.1"])
+        wait_for(self.etcd_is_healthy, "etcd")
 
-        client, peer = (f"http://127.0.0.1:{port}" for port in (self.etcd_port, self.peer_port))
-        with open(self.root / "etcd.log", "ab") as log:
-            self.etcd = subprocess.Popen(
-                [self.etcd_program, "--data-dir=etcd", f"--initial-cluster=default={peer}",
+    def start_etcd_member(self, host: str, hosts: list[str]) -> None:
+        client, peer = (f"http://{host}:{port}" for port in (self.etcd_port, self.peer_port))
+        members = ",".join(f"{member}=http://{member}:{self.peer_port}" for member in hosts)
+        with open(self.root / f"etcd-{host}.log", "ab") as log:
+            self.etcd.append(subprocess.Popen(
+                [self.etcd_program, f"--name={host}", f"--data-dir=etcd-{host}", f"--initial-cluster={members}",
                  f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
                  f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"],
-                cwd=self.root, env={}, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        wait_for(healthy, "etcd")
+                cwd=self.root, env={}, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+
+    def call_etcd(self, path: str, body: object = None) -> Any:
+        return call("127.0.0.1", self.etcd_port, path, body)
+
+    def etcd_is_healthy(self) -> bool:
+        with contextlib.suppress(OSError):
+            return bool(self.call_etcd("/health")["health"] == "true")
+        return False
+
+    def host(self, n: int) -> str:
+        return "127.0.0.1"
 
     def conninfo(self, n: int) -> str:
-        return f"host=127.0.0.1 port={self.ports[n]} user=postgres password={self.secret} connect_timeout=30"
+        return f"host={self.host(n)} port={self.ports[n]} user=postgres password={self.secret} connect_timeout=30"
 
     def environment(self, n: int) -> dict[str, str]:
         """The variables that docs/operations/patroni.md lists."""
-        database, api = f"127.0.0.1:{self.ports[n]}", f"127.0.0.1:{self.api_ports[n]}"
+        database, api = f"{self.host(n)}:{self.ports[n]}", f"{self.host(n)}:{self.api_ports[n]}"
         variables = {"NAME": f"db{n}", "ETCD3_HOSTS": f"127.0.0.1:{self.etcd_port}",
                      "POSTGRESQL_LISTEN": database, "POSTGRESQL_CONNECT_ADDRESS": database,
                      "RESTAPI_LISTEN": api, "RESTAPI_CONNECT_ADDRESS": api,
@@ -136,7 +146,7 @@ class Patroni(Postgres):
 
     def etcd_key(self, name: str) -> dict[str, str]:
         key = base64.b64encode(f"/service/tallyman/{name}".encode()).decode()
-        return dict(call(self.etcd_port, "/v3/kv/range", {"key": key}).get("kvs", [{}])[0])
+        return dict(self.call_etcd("/v3/kv/range", {"key": key}).get("kvs", [{}])[0])
 
     def patronictl(self, *args: str) -> str:
         command = [f"{self.root}/usr/bin/patronictl", "-c", f"{self.root}/config/1-example.yml", *args]
@@ -198,4 +208,4 @@ class Patroni(Postgres):
     def expire_lease(self, n: int) -> None:
         """Does at once what etcd does `ttl` seconds after a server's last sign of life."""
         if lease := self.etcd_key(f"members/db{n}").get("lease"):
-            call(self.etcd_port, "/v3/lease/revoke", {"ID": lease})
+            self.call_etcd("/v3/lease/revoke", {"ID": lease})
