@@ -16,6 +16,8 @@
     X(drafts, js) \
     X(enrichment, js) \
     X(erasure, js) \
+    X(error_occurrences, js) \
+    X(error_stack, js) \
     X(event_text, js) \
     X(events, js) \
     X(exclusions, js) \

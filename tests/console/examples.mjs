@@ -1,10 +1,11 @@
-// The examples in Trends, with the events that posthog-js sends from a small site.
+// The examples in Trends, with the events that posthog-js sends from a small site, and posthog-node from its server.
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { test } from 'node:test';
+import { PostHog } from 'posthog-node';
 import { HANG_MS } from '../../tests/clients/server.mjs';
 import { choose, follow, shows } from './analytics.mjs';
-import { audit, browser, click, dialog, open, page, post, see, server, until } from './fixture.mjs';
+import { MARKUP, audit, browser, click, dialog, open, page, post, see, server, until } from './fixture.mjs';
 
 // posthog-js ignores automated browsers.
 const USER_AGENT = 'Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36';
@@ -19,95 +20,214 @@ const sitePage = (snippet) => `<!doctype html><head><title>Shop</title>${snippet
 <body style="margin: 0; height: 2600px" onclick="event.preventDefault()"><nav style="position: fixed">
 <a href="https://partner.example/offer">Partner</a>
 <a href="/files/guide.pdf"><span>Guide</span></a>
+<a href="/files/terms.pdf#page=3">Guide</a>
 <a href="https://cdn.example/app.ZIP?v=2">App</a>
 <a href="/about">About</a>
 <button class="zip-code">Find a shop</button>
 <button onclick="history.pushState(null, '', '/pricing')">Pricing</button></nav>`;
 
-async function visit(url, sent) {
+const failingPage = (snippet) => `<!doctype html><head><title>Shop</title>
+${snippet.replace('defaults:', 'capture_exceptions: true, defaults:')}<script src="/app.js"></script></head>
+<button onclick="openOrder(1041)">First</button><button onclick="openOrder(20977)">Second</button>`;
+const APP_SCRIPT = `function findOrder(id) {
+  throw new RangeError('Order ' + id + ' not found');
+}
+function openOrder(id) { findOrder(id); }`;
+
+// Serves `html` with the snippet that Setup prints.
+async function startSite(t, project, html) {
+  const token = await server.project(project);
+  await open(`projects/${project}/setup`);
+  await see(token);
+  const home = html(await page.locator('pre').first().textContent());
+  const site = http.createServer(({ url }, response) => (url === '/app.js'
+    ? response.writeHead(200, { 'Content-Type': 'text/javascript' }).end(APP_SCRIPT)
+    : response.writeHead(200, { 'Content-Type': 'text/html' }).end(home)));
+  await new Promise((done) => site.listen(0, '127.0.0.1', done));
+  t.after(() => site.close());
+  const stored = (name) => server.query(`SELECT uuid FROM events WHERE event = '${name}'`, project);
+  const sent = (name, count) => until(`${count} of ${name}`, async () => (await stored(name)).length === count, { pause: 500 });
+  return { token, sent, url: `http://127.0.0.1:${site.address().port}/` };
+}
+
+async function newVisitor() {
   const visitor = await browser.newPage({ viewport: { width: 800, height: 600 } });
   visitor.setDefaultTimeout(HANG_MS);
   await visitor.addInitScript(hideAutomation, USER_AGENT);
+  return visitor;
+}
+
+async function visit({ url, sent }) {
+  const visitor = await newVisitor();
   const scroll = (y) => visitor.evaluate((top) => new Promise((done) => {
     window.addEventListener('scroll', () => setTimeout(done), { once: true });
     window.scrollTo(0, top);
   }), y);
   await visitor.goto(url);
   await sent('$pageview', 1);
-  for (const text of ['Partner', 'Partner', 'Guide', 'Guide', 'App', 'About', 'Find a shop']) await visitor.getByText(text).click();
+  for (const text of ['Partner', 'Partner', 'Guide', 'Guide', 'App', 'About', 'Find a shop']) await visitor.getByText(text).first().click();
+  await visitor.getByText('Guide').last().click();
   await scroll(500);
   await visitor.getByText('Pricing').click();
   await sent('$pageview', 2);
   await scroll(2000);
   await visitor.goto('about:blank');
   await sent('$pageleave', 1);
-  await sent('$autocapture', 8);
+  await sent('$autocapture', 9);
   await visitor.close();
 }
 
+const column = (at) => page.locator(`.totals td:nth-child(${at})`);
+const offered = page.locator('.examples a');
+
+async function example(label, headings, expected) {
+  await follow(label);
+  await shows(page.locator('.result h2'), [label]);
+  await shows(page.locator('.totals th'), headings);
+  const [names, values] = [await column(1).allTextContents(), await column(2).allTextContents()];
+  assert.deepEqual(Object.fromEntries(names.map((name, at) => [name, values[at]])), expected);
+  const [table, chart] = [await page.locator('.totals').boundingBox(), await page.locator('.result .tall').boundingBox()];
+  assert.ok(table.y < chart.y, 'the table comes first');
+  assert.match(page.url(), /[?&]days=7\b/);
+  assert.equal(await page.locator('.problems').count(), 0);
+  await audit(label);
+}
+
+async function stackOf(error) {
+  await click(error);
+  await click('Show the latest event', dialog);
+  return (await dialog.getByRole('group', { name: 'Stack trace' }).textContent()).split('\n');
+}
+
+const exception = (list, timestamp, properties = {}) =>
+  ({ event: '$exception', distinct_id: 'ann', timestamp, properties: { $exception_list: list, ...properties } });
+
 export function exampleTests() {
-  test('time on page lists the most viewed page first, also once it is saved', async () => {
-    const left = (path, seconds) => ({
-      event: '$pageleave', distinct_id: 'ann', properties: { $prev_pageview_pathname: path, $prev_pageview_duration: seconds },
+  test('scroll depth lists the most viewed page first, also once it is saved', async () => {
+    const left = (path, depth) => ({
+      event: '$pageleave',
+      distinct_id: 'ann',
+      properties: { $prev_pageview_pathname: path, $prev_pageview_max_scroll_percentage: depth, $prev_pageview_duration: 96.2 },
     });
-    await post('/batch', { api_key: await server.project('blog'), batch: [left('/', 10), left('/', 20), left('/rare', 900)] });
+    await post('/batch', { api_key: await server.project('blog'), batch: [left('/', 0.2), left('/', 0.3814), left('/rare', 1)] });
     await server.cli('wait');
-    const pages = page.locator('.totals td:first-child');
     await open('projects/blog/trends');
-    await follow('Time on page');
-    await shows(pages, ['/', '/rare']);
+    await shows(offered, ['Scroll depth']);
+    await follow('Scroll depth');
+    await shows(column(1), ['/', '/rare']);
     await click('Save');
-    await dialog.getByLabel('Name', { exact: true }).fill('Reading time');
+    await dialog.getByLabel('Name', { exact: true }).fill('How far they read');
     await click('Save report');
     await see('Report saved');
     await follow('Saved');
     await page.locator('.made time').waitFor();
     await shows(page.locator('.legend span'), ['/', '/rare']);
-    await follow('Reading time');
+    await shows(column(2), ['29%', '100%']);
+    await follow('How far they read');
     await page.waitForURL(/trends\?saved=/);
     await page.getByRole('combobox', { name: 'Measure' }).waitFor();
-    await shows(pages, ['/', '/rare']);
+    await shows(page.locator('.result h2'), ['Scroll depth']);
+    await shows(column(1), ['/', '/rare']);
     await choose('Measure', 'Sum');
-    await shows(pages, ['/rare', '/']);
+    await shows(column(1), ['/rare', '/']);
+    await shows(page.locator('.result h2'), ['$pageleave, $pageview']);
+    await open('projects/blog/trends?event=$pageleave&count=mean&of=$prev_pageview_duration');
+    await shows(column(2), ['1m 36s']);
   });
 
-  test('the examples show time on page, scroll depth, outbound links and downloads', async (t) => {
-    const token = await server.project('shop');
-    await open('projects/shop/setup');
-    await see(token);
-    const html = sitePage(await page.locator('pre').first().textContent());
-    const site = http.createServer((_, response) => response.writeHead(200, { 'Content-Type': 'text/html' }).end(html));
-    await new Promise((done) => site.listen(0, '127.0.0.1', done));
-    t.after(() => site.close());
-    const stored = (name) => server.query(`SELECT properties FROM events WHERE event = '${name}' ORDER BY timestamp`, 'shop');
-    const sent = (name, count) => until(`${count} of ${name}`, async () => (await stored(name)).length === count, { pause: 500 });
-    await visit(`http://127.0.0.1:${site.address().port}/`, sent);
+  test('an example is offered only if the project has what it reads', async () => {
+    const batch = ['$pageview', '$pageleave', '$autocapture', '$exception'].map((event) => ({ event, distinct_id: 'ann' }));
+    await post('/batch', { api_key: await server.project('imported'), batch });
+    await server.cli('wait');
+    await open('projects/imported/trends');
+    await shows(column(2), ['4']);
+    assert.equal(await offered.count(), 0);
+  });
 
-    const column = (at) => page.locator(`.totals td:nth-child(${at})`);
-    const table = async () => {
-      const [names, values] = [await column(1).allTextContents(), await column(2).allTextContents()];
-      return Object.fromEntries(names.map((name, at) => [name, values[at]]));
-    };
-    async function example(label, heading, expected) {
-      await follow(label);
-      await shows(page.locator('.totals th').first(), [heading]);
-      await until(label, async () => {
-        assert.deepEqual(await table(), expected);
-        return true;
-      });
-      assert.match(page.url(), /[?&]days=7\b/);
-      assert.equal(await page.locator('.problems').count(), 0);
-      await audit(label);
-    }
-    const seconds = ({ properties }) => {
-      const value = JSON.parse(properties).$prev_pageview_duration;
-      return value.toLocaleString('en', { maximumFractionDigits: value < 1 ? 4 : 2 });
-    };
+  test('the examples show scroll depth, outbound links and downloads', async (t) => {
+    await visit(await startSite(t, 'shop', sitePage));
     await open('projects/shop/trends?days=7');
-    await example('Time on page', 'Page that was left',
-      { '/': seconds((await stored('$pageview'))[1]), '/pricing': seconds((await stored('$pageleave'))[0]) });
-    await example('Scroll depth', 'Page that was left', { '/': '0.25', '/pricing': '1' });
-    await example('Outbound links', 'Outbound link', { 'https://partner.example/offer': '2', 'https://cdn.example/app.ZIP?v=2': '1' });
-    await example('Downloads', 'Clicked text', { Guide: '2', App: '1' });
+    await shows(offered, ['Scroll depth', 'Outbound links', 'Downloads']);
+    await example('Scroll depth', ['Page that was left', 'Mean', 'Persons', 'Events'], { '/': '25%', '/pricing': '100%' });
+    await example('Outbound links', ['Outbound link', 'Events', 'Persons'],
+      { 'https://partner.example/offer': '2', 'https://cdn.example/app.ZIP?v=2': '1' });
+    await example('Downloads', ['Downloaded file', 'Events', 'Persons'],
+      { '/files/guide.pdf': '2', '/files/terms.pdf': '1', 'https://cdn.example/app.ZIP': '1' });
+  });
+
+  test('errors of a browser and a server are grouped, and lead to a readable stack', async (t) => {
+    const { url, token, sent } = await startSite(t, 'faulty', failingPage);
+    const visitor = await newVisitor();
+    await visitor.goto(url);
+    await visitor.waitForFunction('window.onerror');
+    for (const text of ['First', 'Second']) await visitor.getByText(text).click();
+    const posthog = new PostHog(token, { host: server.url });
+    function chargeCard(email) {
+      return new Error(`No card for ${email}`, { cause: new TypeError('card is undefined') });
+    }
+    for (const name of ['ann', 'bob', 'cy']) posthog.captureException(chargeCard(`${name}@example.com`));
+    await posthog.shutdown();
+    await sent('$exception', 5);
+    await visitor.close();
+
+    await open('projects/faulty/trends?days=7');
+    await example('Errors', ['Error', 'Events', 'Persons'], { 'Error: No card for *': '3', 'RangeError: Order * not found': '2' });
+    await shows(column(3), ['0', '1']);
+    assert.deepEqual((await stackOf('RangeError: Order * not found')).slice(0, 3),
+      ['RangeError: Order 20977 not found', `  findOrder (${url}app.js:2:9)`, `  openOrder (${url}app.js:4:26)`]);
+    await page.keyboard.press('Escape');
+
+    const lines = await stackOf('Error: No card for *');
+    assert.match(lines[0], /^Error: No card for \w+@example.com$/);
+    assert.match(lines[1], /^ {2}chargeCard \(.*examples.mjs:\d+:\d+\)$/);
+    assert.match(lines[2], /^ {6}return new Error\(`No card for/);
+    assert.ok(lines.indexOf('TypeError: card is undefined') > 2);
+    assert.match(await dialog.locator('pre .muted').first().textContent(), /node:/);
+    await audit('error-stack');
+    await page.keyboard.press('Escape');
+  });
+
+  test('each error of a report finds its own occurrences in the period, whatever its event holds', async () => {
+    const frames = Array.from({ length: 250 }, (_, lineno) => ({ function: MARKUP, filename: 'javascript:alert(1)', lineno }));
+    const odd = [null, 'text', { type: 7, value: {}, stacktrace: { frames: [null, [], { function: [], lineno: 3 }] } },
+      { stacktrace: 'text' }, { value: MARKUP, stacktrace: { frames } }];
+    const order = (id, time) => exception([{ type: 'Error', value: `Order ${id} of it's a\\b` }], time);
+    const batch = [
+      order(1041, '2025-03-02T22:59:59Z'), order(1042, '2025-03-02T23:00:00Z'),
+      order('0192f0c1-7b3a-7def-8a11-0242ac120002', '2025-03-04T22:59:59Z'), order(1044, '2025-03-04T23:00:00Z'),
+      exception([{ value: `No user ann@example.com ${'é'.repeat(300)}` }], '2025-03-03T12:00:00Z'),
+      exception(odd, '2025-03-03T12:00:00Z', { $error: 'stored '.repeat(40) }),
+    ];
+    await post('/batch', { api_key: await server.project('odd'), batch });
+    await server.cli('wait');
+    await open('projects/odd/trends?event=$exception&breakdown=$error&from=2025-03-03&to=2025-03-04');
+    await shows(column(2), ['2', '1', '1']);
+    const noon = ['2025-03-03 12:00:00', '2025-03-03 12:00:00'];
+    for (const [at, expected] of [['2025-03-02 23:00:00', '2025-03-04 22:59:59'], noon, noon].entries()) {
+      await column(1).nth(at).getByRole('button').press('Enter');
+      await see('Last seen', dialog);
+      assert.deepEqual(await dialog.locator('time').evaluateAll((times) => times.map(({ title }) => title.slice(0, 19))), expected);
+      if (at === 0) await audit('error-occurrences');
+      await page.keyboard.press('Escape');
+    }
+    const lines = await stackOf(await column(1).last().textContent());
+    assert.deepEqual(lines.slice(0, 6),
+      ['7', '  ? (3)', '  ?', 'Unnamed error', MARKUP, `  ${MARKUP} (javascript:alert(1):249)`]);
+    assert.deepEqual(lines.slice(203), ['… and 52 more frames in the JSON', '']);
+    assert.equal(await dialog.locator('a, img').count(), 0);
+    await page.keyboard.press('Escape');
+
+    const ago = (days) => new Date(Date.now() - days * 864e5).toISOString();
+    await post('/batch', { api_key: await server.project('daily'), batch: Array.from({ length: 70 }, (_, days) => order(1041, ago(days))) });
+    await server.cli('wait');
+    for (const period of ['days=7', 'range=yesterday', 'range=month', 'range=last-month']) {
+      await page.goto('about:blank');
+      await open(`projects/daily/trends?event=$exception&breakdown=$error&timezone=UTC&${period}`);
+      await column(1).getByRole('button').click();
+      await see('Last seen', dialog);
+      const [first, last] = await dialog.locator('time').evaluateAll((times) => times.map(({ title }) => Date.parse(title.slice(0, 10))));
+      assert.equal(String((last - first) / 864e5 + 1), await column(2).textContent(), period);
+    }
+    await page.keyboard.press('Escape');
   });
 }

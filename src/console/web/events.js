@@ -15,6 +15,7 @@ import {
 } from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { h } from './dom.js';
+import { errorStack } from './error_stack.js';
 import { EVENT_FIELDS, EVENT_NAME, interaction, isView, ownText } from './event_text.js';
 import { asText, capitalize } from './format.js';
 import { PAGE_ROWS, pagedTable } from './live.js';
@@ -92,7 +93,7 @@ export async function showEvent(project, uuid) {
   const summary = facts({ UUID: code(uuid), State: capitalize(state), Revision: asText(revision) });
   showDetails(
     'Event',
-    [summary, event && jsonBlock(event)],
+    [summary, errorStack(event?.properties?.$exception_list), event && jsonBlock(event)],
     state !== 'deleted' && editButtons(project, uuid),
   );
 }

@@ -20,6 +20,7 @@ import { eventCatalog, report } from './reports.js';
  * @property {string[]} names Of events.
  * @property {import('./filters.js').Labels} labels Of properties.
  * @property {(events: string[]) => string[]} numbers Those events' properties that may hold numbers, also as text.
+ * @property {(events: string[], property: string) => boolean} has Whether one of those events has that property.
  * @property {(name: string) => Promise<Json[]>} suggest
  */
 
@@ -54,6 +55,14 @@ const OTHER_LABELS = new Map(
   }),
 );
 
+/** The properties that the server derives, each with its label and the property that it reads. */
+const DERIVED = [
+  { name: '$error', label: 'Error', source: '$exception_list' },
+  { name: '$download', label: 'Downloaded file', source: '$elements_chain' },
+];
+/** @param {typeof DERIVED} properties @returns {[string, string][]} */
+const labelsOf = (properties) => properties.map(({ name, label }) => [name, label]);
+
 /** These can be a breakdown, but not a filter. */
 export const SESSION_LABELS = new Map([
   ['$session_channel', 'Channel of the session'],
@@ -83,13 +92,18 @@ async function loadCatalog(signal, project) {
   // The SDK adds about a hundred properties, which would bury the project's own.
   const ownFirst = (/** @type {string} */ a, /** @type {string} */ b) =>
     Number(a.startsWith('$')) - Number(b.startsWith('$'));
-  /** @param {string[]} types @param {string[]} [chosen] Names of events; none means all. */
+  /** @param {string[]} chosen Names of events; none means all. @returns {Json[]} */
+  const propertiesOf = (chosen) =>
+    events
+      .filter(({ name, type }) => chosen.length === 0 || chosen.includes(name || type))
+      .flatMap(({ properties }) => properties);
+  /** @type {Catalog['has']} */
+  const has = (chosen, property) => propertiesOf(chosen).some(({ name }) => name === property);
+  /** @param {string[]} types @param {string[]} [chosen] */
   const ofTypes = (types, chosen = []) =>
     [
       ...new Set(
-        events
-          .filter(({ name, type }) => chosen.length === 0 || chosen.includes(name || type))
-          .flatMap(({ properties }) => properties)
+        propertiesOf(chosen)
           .filter(({ type }) => types.includes(type))
           .map(({ name }) => name),
       ),
@@ -102,6 +116,7 @@ async function loadCatalog(signal, project) {
   const labels = new Map([
     ...SHARED_LABELS,
     ...[...OTHER_LABELS].filter(([name]) => sent.includes(name)),
+    ...labelsOf(DERIVED.filter(({ source }) => has([], source))),
   ]);
   for (const name of sent) labels.set(name, labels.get(name) ?? name);
   return {
@@ -114,6 +129,7 @@ async function loadCatalog(signal, project) {
         ...ofTypes(['number', 'mixed'], chosen),
         ...ofTypes(['string'], chosen).filter((name) => !name.startsWith('$')),
       ].sort(ownFirst),
+    has,
     suggest: async (name) => (name === '$page' ? (traffic ??= await loadTraffic(30)).pages : []),
   };
 }
@@ -126,8 +142,9 @@ export const emptyCatalog = (signal, project) => ({
   signal,
   project,
   names: [],
-  labels: new Map([...SHARED_LABELS, ...OTHER_LABELS]),
+  labels: new Map([...SHARED_LABELS, ...OTHER_LABELS, ...labelsOf(DERIVED)]),
   numbers: () => [],
+  has: () => false,
   suggest: async () => [],
 });
 

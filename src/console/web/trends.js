@@ -5,7 +5,8 @@ import { SERIES_MAX, intervalChart } from './chart.js';
 import { button, card, named, table } from './components.js';
 import { csvButton } from './csv.js';
 import { showDetails } from './dialog.js';
-import { div, replace } from './dom.js';
+import { div, h, replace } from './dom.js';
+import { errorButton } from './error_occurrences.js';
 import {
   SESSION_LABELS,
   VALUES_MAX,
@@ -19,11 +20,11 @@ import {
   withCatalog,
 } from './explore.js';
 import { profileLabel } from './filters.js';
-import { capitalize, count, intervalLabel } from './format.js';
+import { capitalize, count, intervalLabel, seconds } from './format.js';
 import { currentInterval, intervalOf } from './period.js';
 import { personList, personsButton } from './report_persons.js';
 import { report } from './reports.js';
-import { exampleLinks } from './trend_examples.js';
+import { exampleLabel, exampleLinks } from './trend_examples.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
@@ -56,6 +57,24 @@ const amount = (value) =>
     ? '–'
     : value.toLocaleString('en', { maximumFractionDigits: Math.abs(value) < 1 ? 4 : 2 });
 
+/** How to write the properties of posthog-js that have a unit. @type {Map<string, (value: number) => string>} */
+const UNITS = new Map([
+  ['$prev_pageview_max_scroll_percentage', (share) => `${Math.round(100 * share)}%`],
+  ['$prev_pageview_duration', seconds],
+]);
+
+/** A sum or mean, in its property's unit. @param {number | null} value @param {string} [property] */
+function withUnit(value, property = '') {
+  const format = UNITS.get(property);
+  return format && value !== null ? format(value) : amount(value);
+}
+
+/** The figures of a property. Adding up depths or times says little, so that sum is shown only on request. @param {string} [property] */
+function figuresOf(property) {
+  if (!property) return [];
+  return UNITS.has(property) ? ['mean'] : ['sum', 'mean'];
+}
+
 /** @param {string | null} value @param {URLSearchParams} params */
 const lineName = (value, params) =>
   groupName(value, eventsOf(params).join(', ') || 'All events', params);
@@ -85,7 +104,7 @@ function showPersons(catalog, result, params, request, selected) {
         div(
           '',
           count(row.events, 'event'),
-          request.sum && ` · sum ${amount(row.sum)} · mean ${amount(row.mean)}`,
+          figuresOf(request.sum).map((name) => ` · ${name} ${withUnit(row[name], request.sum)}`),
         ),
       personList({ ...catalog, signal }, 'trend', { ...request, value, start }),
     );
@@ -96,7 +115,7 @@ function showPersons(catalog, result, params, request, selected) {
     intervalLabel(point.start, request.interval),
   ]);
   show({});
-  showDetails(`Persons: ${lineName(null, params)}`, [
+  showDetails(`Persons: ${exampleLabel(params) ?? lineName(null, params)}`, [
     div(
       'pair',
       choice('When', [['', 'The whole period'], ...intervals], start ?? '', (chosen) =>
@@ -134,24 +153,24 @@ function totalsTable(catalog, rows, params, open) {
   const heading = params.has('profile')
     ? profileLabel(property)
     : (SESSION_LABELS.get(property) ?? catalog.labels.get(property) ?? property);
-  const measures = new Set([measure, 'persons', 'events', ...(sum ? ['sum', 'mean'] : [])]);
+  const measures = new Set([measure, 'persons', 'events', ...figuresOf(sum)]);
+  /** @param {Json} row @param {string} name */
+  const figure = (row, name) => withUnit(row[name], ['sum', 'mean'].includes(name) ? sum : '');
+  /** The row of the other values has no persons. @param {Json} row */
+  const nameCell = (row) =>
+    params.get('breakdown') === '$error' && row.value && row.persons !== null
+      ? errorButton(catalog, row.value, eventsOf(params), params)
+      : lineName(row.value, params);
   /** @param {string} name @returns {import('./components.js').Column} */
   const column = (name) => [
     capitalize(name),
     (row) =>
       [measure, 'persons'].includes(name)
-        ? personsButton(amount(row[name]), row.persons, () => open(row))
-        : amount(row[name]),
+        ? personsButton(figure(row, name), row.persons, () => open(row))
+        : figure(row, name),
     'number',
   ];
-  return div(
-    'totals',
-    table(
-      [[heading, (row) => lineName(row.value, params)], ...[...measures].map(column)],
-      rows,
-      'grid',
-    ),
-  );
+  return div('totals', table([[heading, nameCell], ...[...measures].map(column)], rows, 'grid'));
 }
 
 /**
@@ -191,24 +210,27 @@ export function trendCards(catalog, result, params, request) {
   const rank = rankOf(catalog, params);
   const ranked = rank === measure ? 'largest values' : `values with the most ${rank}`;
   const charted = result.totals.length > SERIES_MAX ? `, for the ${SERIES_MAX} ${ranked}` : '';
+  const example = exampleLabel(params);
+  const property = sum && !example ? ` of ${catalog.labels.get(sum) ?? sum}` : '';
+  const caption = `${capitalize(measure)}${property} per ${interval}${charted}`;
+  const isCount = measure !== 'mean' && !UNITS.has(sum ?? '');
+  const chart = intervalChart(
+    starts,
+    interval,
+    series,
+    currentInterval(starts, params),
+    isCount ? undefined : (value) => withUnit(value, sum),
+  );
+  const figures = totalsTable(catalog, totals, params, open);
   return [
     card(
-      {
-        title: lineName(null, params),
-        note: `${capitalize(measure)}${sum ? ` of ${catalog.labels.get(sum) ?? sum}` : ''} per ${interval}${charted}`,
-        actions: [
-          csvButton('trend chart', result.points, 'Chart CSV'),
-          csvButton('trend totals', totals, 'Totals CSV'),
-        ],
-      },
-      intervalChart(
-        starts,
-        interval,
-        series,
-        currentInterval(starts, params),
-        measure === 'mean' ? amount : undefined,
+      { title: example ?? lineName(null, params), note: !example && caption },
+      example ? [figures, h('header', { class: 'muted' }, caption), chart] : [chart, figures],
+      div(
+        'row end list-foot',
+        csvButton('trend chart', result.points, 'Chart CSV'),
+        csvButton('trend totals', totals, 'Totals CSV'),
       ),
-      totalsTable(catalog, totals, params, open),
     ),
     result.not_numbers > 0 &&
       div(
