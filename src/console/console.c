@@ -66,7 +66,9 @@
     X(traffic_details, js) \
     X(traffic_lists, js) \
     X(traffic_live, js) \
+    X(traffic_neighbours, js) \
     X(traffic_table, js) \
+    X(traffic_times, js) \
     X(traffic_totals, js) \
     X(trend_examples, js) \
     X(trends, js)

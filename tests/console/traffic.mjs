@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
 import { HANG_MS } from '../../tests/clients/server.mjs';
 import { WEEK, choose, event, follow, shows, view } from './analytics.mjs';
-import { audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, signIn, until } from './fixture.mjs';
+import { MARKUP, audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, signIn, until } from './fixture.mjs';
 
 const TRAFFIC = /\/traffic$/;
 const visitors = (expected, within = page) => shows(within.locator('.metrics .value').first(), [String(expected)]);
@@ -256,6 +256,66 @@ test('Details is sorted and searched by keyboard, and says when it has only the 
   await audit('details-cut');
   await page.keyboard.press('Escape');
   await hasFocus(button('Details', card('Pages')));
+});
+
+test('the pages’ Details loads the time on each page, and says so if that fails', async () => {
+  await arrive(`projects/shop?${WEEK}`);
+  await visitors(3);
+  await page.route(TRAFFIC, (route) => route.fulfill({ status: 503, json: { message: 'the engine is starting' } }), { times: 1 });
+  await press(button('Details', card('Pages')));
+  await see('the engine is starting', dialog);
+  await press(button('Try again'));
+  await shows(dialog.locator('td'), ['/', '3', '3', '2m 0s', '/docs', '1', '1', '5m 0s', '/new', '1', '1', '1m 0s']);
+  assert.deepEqual(bodies().map(({ lists, approximate }) => [lists, approximate]),
+    [[VISIBLE, true], [['page_times'], undefined], [['page_times'], undefined]]);
+  await press(button('Time on page'));
+  await audit('page-times');
+  assert.equal(await downloaded('Download pages details CSV'),
+    '\ufeff"value","visitors","count","timed_views","seconds"\n"/docs",1,1,1,300\n"/",3,3,1,120\n"/new",1,1,1,60\n');
+  await click('Close');
+  assert.match(await downloaded('Download pages CSV'), /^\ufeff"value","visitors","count"\n/);
+
+  await arrive('projects/shop?from=2025-03-30&to=2025-03-30');
+  await click('Details', card('Pages'));
+  await shows(dialog.getByTitle('No view has a time'), ['–']);
+});
+
+test('one selected page has a card with the next and previous pages', async () => {
+  await arrive(`projects/shop?${WEEK}`);
+  await press(button('/'));
+  await shows(card('Next pages').locator('td'), ['/new', '1', '1']);
+  await audit('next-pages');
+  await press(button('Previous'));
+  await shows(card('Previous pages').locator('td'), ['/docs', '1', '1']);
+  await hasFocus(button('Previous'));
+  assert.deepEqual(bodies().map(({ lists }) => lists), [VISIBLE, VISIBLE, ['next_pages', 'previous_pages']]);
+  await press(button('/docs', card('Previous pages')));
+  await see('No session came from another page');
+  await visitors(1);
+  for (const filters of ['filter.page=/&filter.page=/new', 'filter:is_not.page=/new']) {
+    await arrive(`projects/shop?${filters}&${WEEK}`);
+    await visitors(3);
+    assert.deepEqual([await page.locator('.neighbours').count(), bodies().length], [0, 1]);
+  }
+});
+
+test('the live count opens its visitors’ pages, also for a viewer', async () => {
+  const token = await server.project('now');
+  const key = JSON.parse(await server.cli('key', 'create', 'now', '--scopes', 'reports:read', '--json')).token;
+  // The day must not change during the test.
+  const zone = new Date().getUTCHours() % 23 === 0 ? 'Asia/Tokyo' : 'UTC';
+  const recent = (user, seconds, path) => ({ ...view(user, '01T00:00', path), timestamp: new Date(Date.now() - 1000 * seconds).toISOString() });
+  await send(token, [recent('ann', 2, '/'), recent('ann', 1, `/${MARKUP}`), recent('bob', 1, '/cart'), recent('cy', 1, '/cart'), recent('gone', 900, '/')]);
+  await arrive(`shared/${key}/traffic?timezone=${zone}`);
+  await press(button('3 visitors now'));
+  await shows(dialog.locator('td'), ['/cart', '2', `/${MARKUP}`, '1']);
+  await audit('live-pages');
+  await page.keyboard.press('Escape');
+  await hasFocus(button('3 visitors now'));
+  await page.keyboard.press('Enter');
+  await press(button('/cart', dialog));
+  await see('2 visitors now');
+  await see('None in this period', card('Next pages'));
 });
 
 test('the SDK’s own events are folded away, unless one is selected', async () => {

@@ -35,6 +35,13 @@ export function showDetails(title, content, ...actions) {
   return dialog;
 }
 
+/** A signal that closing the dialog aborts. @param {HTMLDialogElement} dialog */
+export function whileOpen(dialog) {
+  const open = new AbortController();
+  dialog.addEventListener('close', () => open.abort());
+  return open.signal;
+}
+
 /**
  * Asks before an action. If the action fails, the dialog stays open with what was typed.
  * @param {{ title: string, confirm: string, destructive?: boolean, action: (data: FormData) => Promise<unknown> }} options

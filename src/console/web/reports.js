@@ -58,8 +58,8 @@ export const freshReport = async (project, name, fields, signal) =>
   (await send(project, name, fields, signal)).value;
 
 /**
- * A traffic report that may be up to a minute old. Its `sources` has, for each of `lists`, the
- * response with that list. Only the lists that are not remembered are requested.
+ * A traffic report that may be up to a minute old. Its `responses` has, for each of `lists`, the
+ * one with that list. Only the lists that are not remembered are requested.
  * @param {string} project @param {Json} fields @param {string[]} lists @param {AbortSignal} signal
  * @returns {Promise<Json>}
  */
@@ -67,12 +67,12 @@ export async function trafficReport(project, fields, lists, signal) {
   /** @param {string[]} names */
   async function load(names) {
     const sent = await send(project, 'traffic', { ...fields, lists: names }, signal);
-    const sources = Object.fromEntries(names.map((name) => [name, sent.value]));
-    return { ...sent, value: { ...sent.value, sources } };
+    const responses = Object.fromEntries(names.map((name) => [name, sent.value]));
+    return { ...sent, value: { ...sent.value, responses } };
   }
   const known = await recent.get(JSON.stringify([project, 'lists', fields]), () => load(lists));
-  const missing = lists.filter((name) => !known.sources[name]);
-  if (missing.length > 0) Object.assign(known.sources, (await load(missing)).value.sources);
+  const missing = lists.filter((name) => !known.responses[name]);
+  if (missing.length > 0) Object.assign(known.responses, (await load(missing)).value.responses);
   return known;
 }
 

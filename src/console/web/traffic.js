@@ -6,6 +6,7 @@ import { trafficReport } from './reports.js';
 import { compareFields, compareNote, comparePicker, earlierPeriod } from './traffic_compare.js';
 import { CARDS, EVENTS, LABELS, chosenList, listCard } from './traffic_lists.js';
 import { liveVisitors } from './traffic_live.js';
+import { neighbourCards } from './traffic_neighbours.js';
 import { overTime } from './traffic_totals.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -31,18 +32,18 @@ async function loadTraffic(project, _name, { lists, compare, ...request }, signa
   const isYearBefore = compare === 'year';
   const previous = isYearBefore ? earlier.current : result.previous;
   // Each response can come from another table, and the page is marked like the roughest.
-  const responses = [result, baseline, earlier]
+  const all = [result, baseline, earlier]
     .filter(Boolean)
-    .flatMap((each) => [each, ...lists.map((/** @type {string} */ key) => each.sources[key])]);
+    .flatMap((each) => [each, ...lists.map((/** @type {string} */ key) => each.responses[key])]);
   const marks = {
-    as_of: responses.flatMap((each) => each.as_of ?? []).sort()[0],
-    sample_share: Math.min(...responses.map((each) => each.sample_share)),
+    as_of: all.flatMap((each) => each.as_of ?? []).sort()[0],
+    sample_share: Math.min(...all.map((each) => each.sample_share)),
   };
   return { ...result, ...marks, previous, baseline, earlier, isYearBefore };
 }
 
-/** @param {Json} result @param {Omit<import('./traffic_lists.js').View, 'people'>} view */
-function render(result, view) {
+/** @param {Json} result @param {import('./traffic_lists.js').View} view @param {Element | null} neighbours */
+function render(result, view, neighbours) {
   const { current, previous, delivery } = result;
   const { project, params, update } = view;
   if (!delivery.last_success && !delivery.pending && !current.events && !previous.events) {
@@ -50,16 +51,15 @@ function render(result, view) {
   }
   if (!current.events && !previous.events)
     return [compareNote(result, params), div('card', nothingFound())];
+  /** @param {import('./traffic_lists.js').List[]} lists */
+  const card = (lists) => listCard(result, lists, view);
   const hasViews = current.views > 0 || previous.views > 0;
   return [
     compareNote(result, params),
     hasViews && current.events > 0 && hintNote(result),
     overTime(result, params, update),
     hasViews
-      ? div(
-          'halves',
-          CARDS.map((lists) => listCard(result, lists, { ...view, people: 'Visitors' })),
-        )
+      ? div('halves', card(CARDS[0]), neighbours, CARDS.slice(1).map(card))
       : listCard(result, [EVENTS], { ...view, people: 'Persons' }),
   ];
 }
@@ -67,17 +67,18 @@ function render(result, view) {
 /** @type {import('./projects.js').Tab} */
 export function trafficTab(signal, project) {
   const live = liveVisitors(signal, project.id);
-  /** The result on the page, and the fields of its request. @type {{ sources: Json, fields: Json } | undefined} */
+  const neighbourCard = neighbourCards(signal);
+  /** The result on the page, and the fields of its request. @type {{ responses: Json, fields: Json } | undefined} */
   let shown;
 
   /** The values that the filter dialog suggests. @param {string} name */
   async function suggest(name) {
     const [key] = CARDS.flat().find(([, filter]) => filter === name) ?? [];
     if (!key || !shown) return [];
-    const { sources } = shown.sources[key]
+    const { responses } = shown.responses[key]
       ? shown
       : await trafficReport(project.id, shown.fields, [key], signal);
-    return sources[key][key];
+    return responses[key][key];
   }
 
   return analysis(signal, project.id, {
@@ -96,12 +97,24 @@ export function trafficTab(signal, project) {
     status: live.element,
     option: comparePicker,
     render(result, params, update, request) {
-      shown = {
-        sources: result.sources,
-        fields: { ...request, lists: undefined, compare: undefined },
+      const fields = { ...request, lists: undefined, compare: undefined };
+      shown = { responses: result.responses, fields };
+      /** @type {import('./traffic_lists.js').View} */
+      const view = {
+        project,
+        params,
+        update,
+        people: 'Visitors',
+        load: (lists, current) =>
+          trafficReport(
+            project.id,
+            { ...fields, approximate: undefined, limit: ROWS_MAX },
+            lists,
+            current,
+          ).then(({ responses }) => ({ ...responses[lists[0]], responses })),
       };
-      live.follow(result, params);
-      return render(result, { project, params, update });
+      live.follow(result, view);
+      return render(result, view, neighbourCard(result, view));
     },
   });
 }

@@ -1,6 +1,7 @@
 // The dialog with all loaded rows of a traffic list, which can be sorted and searched.
 import { named } from './components.js';
-import { showDetails } from './dialog.js';
+import { csvButton } from './csv.js';
+import { showDetails, whileOpen } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { valueLabel } from './filters.js';
 import { count, number } from './format.js';
@@ -29,6 +30,7 @@ function sorted(rows, filter, { field, ascending }) {
 }
 
 /**
+ * Returns a signal that closing aborts, and a function that shows changed rows.
  * @param {string} title @param {Ranking} ranking
  * @param {number} total The length of the list before it was cut.
  * @param {import('./dom.js').Content[]} notes
@@ -37,6 +39,7 @@ export function openDetails(title, ranking, total, ...notes) {
   const { filter, rows } = ranking;
   /** @type {Order | undefined} */
   let order;
+  let shown = rows;
   const table = h('div', { class: 'table', tabindex: 0 });
   const found = h('div', { class: 'muted', role: 'status' });
   const search = h('input', {
@@ -67,7 +70,7 @@ export function openDetails(title, ranking, total, ...notes) {
     const matches = rows.filter(({ value }) =>
       [value, valueLabel(filter, value)].some((each) => each.toLowerCase().includes(text)),
     );
-    const shown = order ? sorted(matches, filter, order) : matches;
+    shown = order ? sorted(matches, filter, order) : matches;
     redraw(table, rankingTable(ranking, shown, sortingCell));
     replace(found, `${text ? `${number(shown.length)} of ` : ''}${count(rows.length, 'row')}`);
   }
@@ -86,6 +89,7 @@ export function openDetails(title, ranking, total, ...notes) {
       table,
       ...notes,
     ),
+    csvButton(`${title.toLowerCase()} details`, async () => shown),
   );
-  return { dialog, draw };
+  return { closed: whileOpen(dialog), draw };
 }

@@ -8,6 +8,7 @@ import { count, isFromSdk } from './format.js';
 import { CHANGE_COLUMN, withChanges } from './traffic_compare.js';
 import { openDetails } from './traffic_details.js';
 import { rankingTable } from './traffic_table.js';
+import { pageTimes } from './traffic_times.js';
 import { METRICS, metricText } from './traffic_totals.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -20,6 +21,7 @@ import { METRICS, metricText } from './traffic_totals.js';
  * @property {URLSearchParams} params
  * @property {import('./analysis.js').Update} update
  * @property {string} people What the first figure of a row counts.
+ * @property {(lists: string[], signal: AbortSignal) => Promise<Json>} load Requests lists that are never approximate, for the same period and filters.
  */
 
 const ROWS_SHOWN = 8;
@@ -55,12 +57,20 @@ export const LABELS = new Map(
   CARDS.flat().map(([, filter, title]) => [filter, title.replace(/ies$/, 'y').replace(/s$/, '')]),
 );
 /** What `count` means, where it is not views. @type {Record<string, string>} */
-const COUNTED = { events: 'Events', entry_pages: 'Sessions', exit_pages: 'Sessions' };
+const COUNTED = {
+  events: 'Events',
+  entry_pages: 'Sessions',
+  exit_pages: 'Sessions',
+  next_pages: 'Moves',
+  previous_pages: 'Moves',
+};
 /** @type {Record<string, string>} */
 const HINTS = {
   campaigns: 'Tag your links with `utm_campaign`.',
   sources: 'Tag your links with `utm_source`.',
   mediums: 'Tag your links with `utm_medium`.',
+  next_pages: 'No session went on to another page.',
+  previous_pages: 'No session came from another page.',
 };
 /** The lists by origin and of entry pages have these for each row. @type {Column[]} */
 const SESSION_COLUMNS = ['bounce_rate', 'session_seconds'].map((field) => ({
@@ -80,11 +90,11 @@ export const chosenList = (lists, params) =>
   lists.find(([key]) => key === params.get(lists[0][0])) ?? lists[0];
 
 /** A list's rows with their conversion rates, and a note that names the divisor. @param {Json} result @param {string} key */
-function withRates({ sources, baseline }, key) {
+function withRates({ responses, baseline }, key) {
   /** @type {Json[]} */
-  const rows = sources[key][key];
+  const rows = responses[key][key];
   if (key !== 'events' && !baseline) return { rows, note: '' };
-  const unfiltered = (baseline?.sources ?? sources)[key];
+  const unfiltered = (baseline?.responses ?? responses)[key];
   const { persons } = unfiltered.current;
   /** A row beyond the baseline's limit has no rate. Two samples could give one above 100. @param {Json} row */
   function rate({ value, visitors }) {
@@ -159,7 +169,7 @@ function foldedEvents(rows, { params, update }) {
 /** @param {Json} result @param {List} list @param {View} view */
 function rankingOf(result, [key, filter], { people, update }) {
   const { rows: rated, note } = withRates(result, key);
-  const earlier = result.earlier?.sources[key];
+  const earlier = result.earlier?.responses[key];
   const rows = earlier ? withChanges(rated, key, earlier) : rated;
   const fromSdk = (/** @type {Json} */ { value }) => Number(key === 'events' && isFromSdk(value));
   /** @type {Column[]} */
@@ -173,33 +183,42 @@ function rankingOf(result, [key, filter], { people, update }) {
   return { filter, columns, rows: rows.toSorted((a, b) => fromSdk(a) - fromSdk(b)), update, note };
 }
 
-/** @param {Json} result @param {List[]} lists @param {View} view */
-export function listCard(result, lists, view) {
+/** @param {List} list @param {Ranking} ranking @param {number} total @param {string} note @param {View} view */
+function showListDetails([key, , title], ranking, total, note, view) {
+  const rows = ranking.rows.map((row) => ({ ...row }));
+  const times = key === 'pages' && pageTimes(rows, (signal) => view.load(['page_times'], signal));
+  const further = times ? [times.column] : SESSION_COLUMNS.filter(({ field }) => field in rows[0]);
+  const { closed, draw } = openDetails(
+    title,
+    { ...ranking, rows, columns: [...ranking.columns, ...further] },
+    total,
+    note && div('muted', note),
+    times && times.note,
+  );
+  if (times) times.load(closed, draw);
+}
+
+/** @param {Json} result @param {List[]} lists @param {View} view @param {string | false} [remark] */
+export function listCard(result, lists, view, remark) {
   const list = chosenList(lists, view.params);
   const [key, , title] = list;
   const { note, ...ranking } = rankingOf(result, list, view);
-  const { rows, columns } = ranking;
+  const { rows } = ranking;
   const header = { title, actions: switches(lists, view) };
   if (rows.length === 0) return card(header, noRows(view.project, key));
 
-  const total = result.sources[key].list_sizes[key];
+  const total = result.responses[key].list_sizes[key];
   const { shown, toggle } =
     key === 'events'
       ? foldedEvents(rows, view)
       : { shown: rows.slice(0, ROWS_SHOWN), toggle: null };
-  const further = SESSION_COLUMNS.filter(({ field }) => field in rows[0]);
-  const details = () =>
-    openDetails(
-      title,
-      { ...ranking, columns: [...columns, ...further] },
-      total,
-      note && div('muted', note),
-    );
+  const details = () => showListDetails(list, ranking, total, note, view);
   const cut = total > rows.length ? `; the CSV has the top ${rows.length}` : '';
   const notes = [
     total > ROWS_SHOWN && `${count(total, 'row')}${cut}.`,
     shown.length > 0 && note,
     key === 'countries' && countriesNote(view.project),
+    remark,
   ];
   const element = card(
     header,
