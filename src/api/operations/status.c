@@ -293,7 +293,7 @@ static void put_sink(struct buf *b, const struct manage *m)
     jw_uint(b, "batches", st.batches);
     jw_uint(b, "failures", st.failures);
     jw_uint(b, "retry_in_ms", st.retry_in_ms);
-    jw_cstr(b, "error", st.error);
+    jw_cstr(b, "error", st.error[0] != '\0' ? st.error : st.warning);
     struct job_status persons = job_status(JOB_PERSONS);
     if (persons.error[0] != '\0') {
         jw_cstr(b, "person_error", persons.error);

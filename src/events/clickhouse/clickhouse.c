@@ -15,10 +15,10 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/fixed_settings.h"
 #include "events/schema/property_schema.h"
+#include "os/os.h"
 #include "store/replication/takeover.h"
 
 #define CONNECT_MS 5000
-#define SEND_MS    110000
 #define ASK_MS     15000
 
 /* The columns that clickhouse_encode writes, in its order: all but original and corrected_at, which
@@ -174,6 +174,9 @@ void clickhouse_insert_events(struct clickhouse *c, const char *query, struct sl
     clickhouse_execute(c, query, rows, count, cancel, NULL, r);
     if (table != NULL) {
         table->inserted += count;
+        if (c->replicated) {
+            table->replicated_insert_ns = os_clock_mono_ns();
+        }
         if (changes) {
             table->changed = true;
         }

@@ -10,6 +10,8 @@
 #define NO_SUMMARY \
     "the response has no valid X-ClickHouse-Summary header, so it may come from a proxy"
 
+#define SEND_MS             110000 /* the default limit of a request with a body */
+#define SHARD_SUBJECT_BYTES 24
 #define UNIQUE_NAME_BYTES   48
 #define IDENTITY_MAX        128
 #define IDENTITY_REPLICATED "replicated"
@@ -30,6 +32,8 @@ struct clickhouse {
     bool saw_summary;                /* the last response had ClickHouse's summary header */
     bool wrote_nothing;              /* an insert succeeded but reported no rows */
     char session[UNIQUE_NAME_BYTES]; /* of the server that was checked; "" if any server will do */
+    char current_session[UNIQUE_NAME_BYTES]; /* of a replica that synced after another did not */
+    uint64_t sync_ms;                        /* that the last sync took */
 };
 
 static inline bool clickhouse_check_is_outdated(const struct clickhouse *c)
@@ -77,9 +81,12 @@ void clickhouse_put_replicated_insert(const struct clickhouse *c, struct buf *qu
 int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct slice body,
                                const atomic_bool *cancel, struct net_answer *a,
                                struct err *e) MUST_CHECK;
+
+/* ---- clickhouse_sync.c ---- */
+bool clickhouse_needs_sync(struct slice sql);
 /* If `sql` reads tables, waits until one replica has all their rows, and sets c->session. */
-bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, const atomic_bool *cancel,
-                             struct sink_result *r);
+bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, enum replica_choice choice,
+                             const atomic_bool *cancel, struct sink_result *r);
 
 /* ---- clickhouse_verdict.c ---- */
 /* Moves the body of a successful response to *output, unless that is NULL. */
@@ -97,6 +104,8 @@ void clickhouse_explain_refusal(const struct net_answer *a, const char *label,
                                 struct sink_result *r);
 /* Puts "shard N: " before the text, unless `shard` is 0. */
 void clickhouse_name_shard(unsigned shard, struct sink_result *r);
+/* The subject of a problem: the shard, or "". */
+void clickhouse_subject(const struct clickhouse *c, char out[SHARD_SUBJECT_BYTES]);
 /* Stops delivery until the table passes a check. The text continues the table's name. */
 void clickhouse_block(struct sink_result *r, const char *format, ...)
     __attribute__((format(printf, 2, 3)));

@@ -11,6 +11,7 @@
 #include <stdio.h>
 
 #include "base/log.h"
+#include "base/problem.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/fixed_settings.h"
 #include "events/clickhouse/shard_views.h"
@@ -317,6 +318,14 @@ bool clickhouse_inspect_table(struct clickhouse *c, const atomic_bool *cancel,
     return responded;
 }
 
+static const struct problem_kind unsafe = {
+    .code = "clickhouse_degraded",
+    .title = "Events are delivered, but the check of ClickHouse's tables has a warning",
+    .remedy = "Correct what the detail names; see \"An existing table\" in "
+              "docs/operations/clickhouse.md. The check is repeated about every minute."};
+
+#define FEW_REPLICAS "the tables have "
+
 /* Yields the warning, or an empty line. */
 static const char replication_sql[] =
     "WITH (SELECT min(total_replicas) FROM system.replicas WHERE database = '" EVENTS_DATABASE "') "
@@ -327,7 +336,7 @@ static const char replication_sql[] =
     "unsynced != '', concat('the table ', unsynced, "
     "' lacks the setting min_compressed_bytes_to_fsync_after_fetch'), "
     "replicas IN (1, 2) AND countIf(engine LIKE 'Shared%') = 0, "
-    "concat('the tables have ', toString(replicas), "
+    "concat('" FEW_REPLICAS "', toString(replicas), "
     "' of the 3 replicas needed to keep delivering after the loss of a server'), '') "
     "FROM system.tables WHERE database = '" EVENTS_DATABASE "' "
     "AND name IN (" PERSON_TABLES(QUOTED_NAME) "'" EVENTS_TABLE "') FORMAT TSVRaw";
@@ -345,6 +354,19 @@ static void warn_about_replication(struct clickhouse *c, const atomic_bool *canc
     buf_free(&warning);
 }
 
+/* Too few replicas can stop delivery, but put no data at risk, so they raise no alert. */
+static void report_warning(const struct clickhouse *c, const char *text)
+{
+    char subject[SHARD_SUBJECT_BYTES];
+
+    clickhouse_subject(c, subject);
+    if (text[0] == '\0' || slice_starts(slice_cstr(text), SLICE("warning: " FEW_REPLICAS))) {
+        problem_clear(&unsafe, subject);
+    } else {
+        problem_raise(&unsafe, subject, "%s", text + strlen("warning: "));
+    }
+}
+
 void clickhouse_check_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r)
 {
     if (clickhouse_recheck_table(c, cancel, r)) {
@@ -352,5 +374,6 @@ void clickhouse_check_table(struct clickhouse *c, const atomic_bool *cancel, str
         if (c->replicated && r->text[0] == '\0') {
             warn_about_replication(c, cancel, r);
         }
+        report_warning(c, r->text);
     }
 }

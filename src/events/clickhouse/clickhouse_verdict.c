@@ -64,8 +64,11 @@ static const struct known {
     {497, SINK_RETRY, PREPARE, "refused: the user lacks a privilege"},
     {516, SINK_RETRY, PREPARE, "refused: authentication failed"},
     {164, SINK_RETRY, PREPARE | QUOTE, "refused: the user may only read"},
-    {242, SINK_RETRY, 0, "the table is read-only"},
     /* replication */
+    {CODE_TABLE_IS_READ_ONLY, SINK_RETRY, 0, "the table is read-only, as it is without Keeper"},
+    {CODE_KEEPER_EXCEPTION, SINK_UNKNOWN, 0, "a request of ClickHouse to Keeper failed"},
+    {244, SINK_UNKNOWN, 0, "a request of ClickHouse to Keeper failed"},
+    {225, SINK_RETRY, 0, "ClickHouse has no connection to Keeper"},
     {285, SINK_RETRY, 0, "too few replicas are available for a quorum"},
     {286, SINK_RETRY, 0, "an earlier insert has not reached its quorum"},
     /* busy or full */
@@ -365,5 +368,13 @@ void clickhouse_name_shard(unsigned shard, struct sink_result *r)
 
     if (shard != 0 && before.text[0] != '\0') {
         (void)snprintf(r->text, sizeof r->text, "shard %u: %.189s", shard % 100, before.text);
+    }
+}
+
+void clickhouse_subject(const struct clickhouse *c, char out[SHARD_SUBJECT_BYTES])
+{
+    out[0] = '\0';
+    if (c->to.shard != 0) {
+        (void)snprintf(out, SHARD_SUBJECT_BYTES, "shard %u", c->to.shard);
     }
 }

@@ -2,16 +2,21 @@
 #include "events/clickhouse/script.h"
 
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/fixed_settings.h"
 #include "events/clickhouse/reconcile_request.h"
+#include "os/os.h"
 #include "json/read.h"
 
 #define INSERT_SETTINGS "input_format_skip_unknown_fields=0&max_partitions_per_insert_block=0"
 
-/* A replica can only be told to catch up where it is reached by its URL. */
+/* A replica can only be told to catch up where it is reached by its URL. A statement on all shards
+ * refuses one that has lacked a part for a second, so it waits until the confirmed parts are that
+ * old. The rest is for the difference between the replicas' clocks. */
+#define CONFIRMED_AGE_NS (1200 * NS_PER_MS)
 #define SHARDS_SETTINGS                            \
     "&max_replica_delay_for_distributed_queries=1" \
     "&fallback_to_stale_replicas_for_distributed_queries=0"
@@ -30,6 +35,23 @@ static bool holds_only_rows(struct slice body)
     return body.len == 0;
 }
 
+static void await_confirmed_parts(const struct clickhouse_options *all)
+{
+    uint64_t until_ns = 0, now_ns = os_clock_mono_ns();
+
+    for (unsigned i = 0; i < shard_count(all); i++) {
+        const struct events_table *table = shard_at(all, i)->table;
+        uint64_t inserted_ns = table != NULL ? table->replicated_insert_ns : 0;
+
+        if (inserted_ns != 0) {
+            until_ns = MAX(until_ns, inserted_ns + CONFIRMED_AGE_NS);
+        }
+    }
+    if (until_ns > now_ns) {
+        (void)os_poll(NULL, 0, (int)((until_ns - now_ns) / NS_PER_MS));
+    }
+}
+
 struct insert {
     struct slice rows;
     size_t count;
@@ -41,7 +63,7 @@ static void execute(struct script *s, const struct insert *insert)
     struct clickhouse *c = s->connection;
     struct buf query = {0}, body = {0};
 
-    if (c->replicated && !s->same_replica) {
+    if (c->replicated && s->replica == REPLICA_ANY) {
         c->session[0] = '\0';
     }
     buf_put_cstr(&query, insert != NULL ? INSERT_SETTINGS : "default_format=JSONEachRow");
@@ -50,6 +72,9 @@ static void execute(struct script *s, const struct insert *insert)
         struct buf sql = {.failed = s->sql.failed};
 
         ensure(insert == NULL);
+        if (clickhouse_needs_sync(buf_slice(&s->sql))) {
+            await_confirmed_parts(s->target);
+        }
         buf_put_cstr(&query, SHARDS_SETTINGS);
         shards_put_statement(&sql, buf_slice(&s->sql), s->target->shards->cluster);
         buf_free(&s->sql);
@@ -69,7 +94,7 @@ static void execute(struct script *s, const struct insert *insert)
     } else if (insert != NULL) {
         clickhouse_execute(c, query.ptr, insert->rows, insert->count, s->cancel, NULL, &s->result);
     } else if (!c->replicated ||
-               clickhouse_sync_replica(c, buf_slice(&s->sql), s->cancel, &s->result)) {
+               clickhouse_sync_replica(c, buf_slice(&s->sql), s->replica, s->cancel, &s->result)) {
         clickhouse_execute(c, query.ptr, buf_slice(&body), 0, s->cancel, &s->output, &s->result);
     }
     s->replicated |= c->replicated;
@@ -368,6 +393,29 @@ void script_unlock(pthread_rwlock_t *lock)
 {
     int r = pthread_rwlock_unlock(lock);
     ensure(r == 0);
+}
+
+void script_keep_replica(struct script *s, const char *tables)
+{
+    s->replica = REPLICA_ANY;
+    if (s->replicated && !spans_shards(s->target) &&
+        script_run(s, "SELECT 1 AS n FROM %s LIMIT 0", tables)) {
+        s->replica = REPLICA_SAME;
+    }
+}
+
+bool script_hold_inserts(struct script *s, const char *tables)
+{
+    script_keep_replica(s, tables);
+    bool locked = script_lock(s, &s->target->table->inserts);
+    s->replica = locked ? REPLICA_SAME_AT_ONCE : REPLICA_ANY;
+    return locked;
+}
+
+void script_release_inserts(struct script *s)
+{
+    s->replica = REPLICA_ANY;
+    script_unlock(&s->target->table->inserts);
 }
 
 const char *number_text(char out[NUMBER_BYTES], int64_t n)

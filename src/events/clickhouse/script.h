@@ -24,6 +24,13 @@
 /* These override the user's profile, and leave a core and most of the memory to queries. */
 #define READ_SETTINGS " SETTINGS final = 0, max_threads = 1, " NO_JIT
 
+/* Which replica a statement reads. It syncs first in every case. */
+enum replica_choice {
+    REPLICA_ANY,
+    REPLICA_SAME,         /* as the latest statement that has read a table */
+    REPLICA_SAME_AT_ONCE, /* the same, and the statement fails if that sync takes two seconds */
+};
+
 /* Zero what is not needed, and end with script_end. */
 struct script {
     const struct clickhouse_options *target; /* NULL: there is no ClickHouse, so statements fail */
@@ -35,7 +42,7 @@ struct script {
     uint64_t output_bytes_max; /* 0: 1 MiB */
     bool verbatim;             /* the SQL names another format, so the caller validates it */
     bool skip_table_check;     /* of an external table; the check could create or adopt it */
-    bool same_replica;         /* as the latest statement that has read a table */
+    enum replica_choice replica;
     bool outer; /* on a shard, `q` means the views of all shards instead of its own */
 
     struct buf sql; /* of the next statement, up to 256 KiB; sending clears it */
@@ -83,6 +90,13 @@ void script_take_output(struct script *s, struct buf *out);
 /* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
 bool script_lock(struct script *s, pthread_rwlock_t *lock);
 void script_unlock(pthread_rwlock_t *lock);
+/* Finds a replica that has all rows of `tables`, a list for FROM, and keeps the following
+ * statements there. Does nothing unless an earlier statement has found the tables replicated. */
+void script_keep_replica(struct script *s, const char *tables);
+/* Stops the inserts into events_v2, for statements on these tables. Delivery must not wait for a
+ * replica, so the wait for one comes first. False as for script_lock. */
+bool script_hold_inserts(struct script *s, const char *tables);
+void script_release_inserts(struct script *s);
 
 /* False, and the script fails, if this use has a hold. */
 bool script_may(struct script *s, unsigned use);

@@ -193,10 +193,11 @@ static void prepare(struct sink *k)
         return;
     }
     k->prepared = true;
+    k->warned_ns = r.text[0] != '\0' ? os_clock_mono_ns() : 0;
     sink_lock(k);
-    news = strcmp(k->warning, r.text) != 0;
-    memcpy(k->warning, r.text, sizeof k->warning);
-    k->warning[sizeof k->warning - 1] = '\0';
+    news = strcmp(k->status.warning, r.text) != 0;
+    memcpy(k->status.warning, r.text, sizeof k->status.warning);
+    k->status.warning[sizeof k->status.warning - 1] = '\0';
     if (k->batch.tries == 0) { /* one that failed has yet to show that the trouble is over */
         k->status.connected = true;
         k->status.error[0] = '\0';
@@ -333,7 +334,9 @@ static void step(struct sink *k)
     retry_now = k->retry_now;
     k->retry_now = false;
     sink_unlock(k);
-    if (atomic_exchange(&k->recheck, false)) {
+    /* The operator may have removed the cause of a warning. */
+    if (atomic_exchange(&k->recheck, false) ||
+        (k->warned_ns != 0 && (retry_now || now - k->warned_ns >= WARNING_MS * NS_PER_MS))) {
         k->prepared = false;
     }
     if (atomic_exchange(&k->fence, false)) {
@@ -538,13 +541,16 @@ void sink_pause(struct sink *k, bool paused)
 
 /* ---- status ---- */
 
-/* The error is that of the first shard that is failing, or else the first warning. */
+/* The error is that of the first shard that is failing, and likewise the warning. */
 static void add_status(struct sink_status *out, const struct sink_status *later)
 {
     if (later->error[0] != '\0' &&
         (out->error[0] == '\0' || (out->connected && !later->connected))) {
         memcpy(out->error, later->error, sizeof out->error);
         out->retry_in_ms = later->retry_in_ms;
+    }
+    if (out->warning[0] == '\0') {
+        memcpy(out->warning, later->warning, sizeof out->warning);
     }
     out->connected = out->connected && later->connected;
     out->delivered += later->delivered;
@@ -561,8 +567,6 @@ void sink_get_status(struct sink *k, struct sink_status *out)
     out->retry_in_ms = k->retry_at_ns > now ? (k->retry_at_ns - now) / NS_PER_MS : 0;
     if (k->record_error[0] != '\0') {
         memcpy(out->error, k->record_error, sizeof out->error);
-    } else if (out->error[0] == '\0') {
-        memcpy(out->error, k->warning, sizeof out->error);
     }
     sink_unlock(k);
     if (out->error[0] == '\0' && waits_for_space(k)) {

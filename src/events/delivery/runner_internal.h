@@ -19,6 +19,7 @@
 #define RECORDS_MAX     4   /* batches that are delivered but not yet recorded */
 #define GATHER_MS       150
 #define STARTUP_POLL_MS 100
+#define WARNING_MS      60000 /* between preparations of a destination that has a warning */
 #define IDLE_MS         30000
 #define RECORD_RETRY_MS 1000
 
@@ -106,7 +107,6 @@ struct sink {
     size_t record_count;
     struct sink_status status;
     uint64_t retry_at_ns;   /* for status: 0 while the destination works */
-    char warning[200];      /* of the destination, while it works */
     char record_error[200]; /* why deliveries are not recorded */
     struct solo *solo;      /* by project; the sink's thread alone changes the list */
     size_t solo_count, solo_cap;
@@ -126,6 +126,7 @@ struct sink {
     uint64_t selected_ns;
     struct pace pace;
     struct doubt ambiguous, unclassified;
+    uint64_t warned_ns; /* 0 if the last preparation had no warning */
     bool prepared, last_full, solo_turn;
     struct batch batch;
 };

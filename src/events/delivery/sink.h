@@ -99,7 +99,8 @@ struct sink_status {
     bool connected;                        /* the last try succeeded */
     uint64_t delivered, batches, failures; /* since start */
     uint64_t retry_in_ms;
-    char error[200]; /* of the whole destination; "" */
+    char error[200];   /* of the whole destination; "" */
+    char warning[200]; /* of its last preparation; delivery works regardless */
 };
 void sink_get_status(struct sink *k, struct sink_status *out);
 /* Why this project's rows do not go out now: "" when they do. */

@@ -191,9 +191,7 @@ static int begin_pass(struct pass *p, struct err *e)
     struct script *s = p->s;
 
     p->adopted = script_is_adopted(s);
-    if (!s->failed && s->replicated && !spans_shards(s->target)) {
-        s->same_replica = script_run(s, "SELECT 1 AS n FROM " TABLE_NAME " LIMIT 0");
-    }
+    script_keep_replica(s, TABLE_NAME);
     p->copy_deletions = duplicates_deletions;
     return s->failed ? script_error(s, "", e) : causes_read_deletions(p, &p->deletions, e);
 }
@@ -265,7 +263,7 @@ static int run_pass(struct pass *p, struct schedule *schedule, struct err *e)
     bool all = p->moved || for_all > schedule->compared_all;
     p->recheck_all = all || schedule->restarted;
     r = compare(p, schedule, all, e);
-    p->s->same_replica = false;
+    p->s->replica = REPLICA_ANY;
     if (p->went_back && p->adopted) {
         session_table_suspect(target->query_table); /* it may still have the lost events */
     }

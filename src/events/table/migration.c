@@ -95,9 +95,9 @@ bool migration_drop(struct script *s, const char *table, const char *on_cluster,
 {
     struct query_table *t = table_of(s);
 
-    if (!leftover_of(t, table)->kept && script_lock(s, &t->events.inserts)) {
+    if (!leftover_of(t, table)->kept && script_hold_inserts(s, TABLE_NAME)) {
         script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE ".%s_feed%s SYNC", table, on_cluster);
-        script_unlock(&t->events.inserts);
+        script_release_inserts(s);
         t->migration = (struct migration){0};
     }
     if (comparison == COMPARE_FIRST &&
@@ -252,11 +252,11 @@ static bool month_agrees(struct script *s)
         return true;
     }
     /* An insert may have reached only one table so far. */
-    if (!script_lock(s, &table_of(s)->events.inserts)) {
+    if (!script_hold_inserts(s, TABLE_NAME)) {
         return false;
     }
     bool agrees = agree(s, "{{in the month}}");
-    script_unlock(&table_of(s)->events.inserts);
+    script_release_inserts(s);
     return agrees;
 }
 
@@ -297,7 +297,7 @@ static void exchange(struct script *s)
 {
     struct query_table *t = table_of(s);
 
-    if (!script_lock(s, &t->events.inserts)) {
+    if (!script_hold_inserts(s, TABLE_NAME)) {
         return;
     }
     if (script_lock(s, &t->copying)) {
@@ -320,7 +320,7 @@ static void exchange(struct script *s)
         }
         script_unlock(&t->copying);
     }
-    script_unlock(&t->events.inserts);
+    script_release_inserts(s);
 }
 
 static int finish(struct job *job, struct script *s)

@@ -222,10 +222,10 @@ static uint64_t count_unfilled(struct script *s, const struct backfill *b, uint6
 static void start(struct script *s, const struct backfill *b, uint64_t version)
 {
     /* The lock waits for inserts that use the earlier definitions. */
-    if (script_lock(s, &table_of(s)->events.inserts)) {
+    if (script_hold_inserts(s, TABLE_NAME)) {
         script_run(s, ALTER "MODIFY COLUMN " PROPERTY_VERSION " UInt64 MATERIALIZED %" PRIu64,
                    version);
-        script_unlock(&table_of(s)->events.inserts);
+        script_release_inserts(s);
     }
     if (count_unfilled(s, b, version) != 0) {
         buf_put_cstr(&s->sql, ALTER "MATERIALIZE COLUMN " PROPERTY_VERSION);

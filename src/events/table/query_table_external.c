@@ -50,6 +50,10 @@ static void enable(struct query_table *t)
 void query_table_note_check(struct query_table *t, struct slice description)
 {
     if (clickhouse_is_replicated(description)) { /* reports can precede the job's first step */
+        uint64_t none = 0; /* the previous run may have inserted a moment ago */
+
+        (void)atomic_compare_exchange_strong(&t->events.replicated_insert_ns, &none,
+                                             os_clock_mono_ns());
         t->replicated = true;
     }
     t->events.sorted = statement_number(description, "sorted") != 0;

@@ -75,7 +75,7 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
 {
     struct query_table *t = table_of(s);
 
-    if (!script_lock(s, &t->events.inserts)) {
+    if (!script_hold_inserts(s, TABLE_NAME)) {
         return false;
     }
     bool listed = !s->target->embedded;
@@ -104,7 +104,7 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
         signs->mutation = finished ? mutation : signs->mutation;
         signs->inserted = t->events.inserted;
     }
-    script_unlock(&t->events.inserts);
+    script_release_inserts(s);
     return finished && (listed ? direct : !atomic_exchange(&t->own_mutation, false));
 }
 

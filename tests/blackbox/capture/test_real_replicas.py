@@ -1,28 +1,16 @@
-"""Three real replicas behind a round-robin balancer, of which one dies, lags or loses ZooKeeper."""
+"""Three real replicas behind a round-robin balancer, of which one dies during an insert."""
 import json
 
 import pytest
-import real_replicas
+from both_engines import EAGER
 from clickhouse_relay import Relay
 from mutation_client import TABLE, edit_database
 from person_client import Persons, event
-from real_replicas import RealReplicas
+from replica_kit import NEEDS_REPLICAS, connect, replicas_fixture  # noqa: F401
+from shard_site import run_verify
 from waiting import wait_for
 
-pytestmark = [pytest.mark.integration,
-              pytest.mark.skipif(not real_replicas.SUPPORTED, reason="the patch of the library is for x86-64")]
-
-
-@pytest.fixture
-def replicas(request, workdir):
-    with RealReplicas(workdir / "ch", hostile=getattr(request, "param", "hostile") == "hostile") as started:
-        yield started.create_tables()
-
-
-def connect(make_server, replicas, *flags, url=None, **options):
-    client = Persons(make_server("--clickhouse-url", url or replicas.url, *flags, **options), replicas[0].sql)
-    client.server.settle()
-    return client
+pytestmark = NEEDS_REPLICAS
 
 
 def send_event(client):
@@ -88,7 +76,7 @@ def test_the_upgrade_sends_all_persons_again_once(make_server, replicas):
         replicas[0].sql("ALTER TABLE tallyman.persons_v1 DELETE WHERE 1 SETTINGS mutations_sync = 2")
         client.server.start().settle()
         replicas.heal()
-        return [json.loads(row["properties"]) for row in client.view("persons")]
+        return [json.loads(row["properties"]) for row in Persons.view(client, "persons")]
 
     client = connect(make_server, replicas)
     client.send(event("ann", set={"plan": "paid"}))
@@ -98,3 +86,21 @@ def test_the_upgrade_sends_all_persons_again_once(make_server, replicas):
     assert restart_without_persons(f"UPDATE meta SET value = {released} WHERE name = 'persons_target'") == [
         {"plan": "paid"}]
     assert restart_without_persons() == []
+
+
+def test_session_rows_need_a_quorum_too(make_server, replicas):
+    """Otherwise every later sync would wait for a part that only the dead replica has."""
+    client = connect(make_server, replicas, env=EAGER)
+    *others, doomed = replicas
+    for each in others:
+        each.stop_fetches("tallyman.sessions_v1")
+    with replicas.only(doomed):
+        client.send(event("ann", "$pageview"))
+        wait_for(lambda: doomed.sql("SELECT count() FROM tallyman.sessions_v1") != "0")
+        doomed.kill()
+    for each in others:
+        each.start_fetches()
+    client.server.settle()
+    run_verify(client.server, check=0)
+    others[0].sync()
+    assert others[0].sql("SELECT sum(part_size) FROM tallyman.sessions_v1 WHERE is_state = 0") == "1"

@@ -186,14 +186,22 @@ class RealReplicas(list):
         finally:
             assert not self.tell_balancer("; ".join(f"set server {name} state ready" for name in others))
 
-    @contextlib.contextmanager
-    def cut_from_keeper(self, replica):
+    def link_to_keeper(self, replica, linked):
         link = f"{replica.name}/keeper"
-        assert not self.tell_balancer(f"disable server {link}; shutdown sessions server {link}")
-        try:
-            yield
-        finally:
-            assert not self.tell_balancer(f"enable server {link}")
+        assert not self.tell_balancer(f"enable server {link}" if linked else
+                                      f"disable server {link}; shutdown sessions server {link}")
+
+    @contextlib.contextmanager
+    def fault(self, replica, name):
+        begin, end = {
+            "lags": (replica.stop_fetches, replica.start_fetches),
+            "is dead": (replica.kill, replica.start),
+            "is frozen": (replica.freeze, replica.thaw),
+            "has lost ZooKeeper": (lambda: self.link_to_keeper(replica, False),
+                                   lambda: self.link_to_keeper(replica, True))}[name]
+        begin()
+        yield
+        end()
 
     def each(self, statement):
         """Runs a statement on every replica, and returns the outputs."""

@@ -133,10 +133,9 @@ static void delete_in_partition(struct build *b)
     struct query_table *t = table_of(b->s);
 
     if (is_replicated(b->s)) {
-        /* ClickHouse waits for the active replicas, and then names the others. Until one of those
-         * has caught up, its count of parts is wrong, so no report reads them. */
+        /* ClickHouse waits for one replica. Until another has caught up, its count of parts is
+         * wrong, so no report reads them. */
         run_on_partition(b, "{{delete on replicas}}");
-        (void)script_allow(b->s, CODE_UNFINISHED);
     } else if (script_lock(b->s, &t->copying)) { /* or a deleted project's rows could return */
         run_on_partition(b, "{{create repair table}}");
         run_on_partition(b, "{{fill repair table}}");
@@ -398,14 +397,14 @@ static void repair_shard(struct script *s, const struct buf *scope, bool expired
         t->requests--;
         s->timeout_ms = SCRIPT_SLOW_MS;
         repair_projects(s, scope, expired ? scope : NULL);
-        if (!expired && is_replicated(s)) {
-            run(&(struct build){.s = s}, "{{confirm on replicas}}", NULL);
-        }
-        s->timeout_ms = 0;
         t->events.changed = true;
         if (locked) {
             script_unlock(&t->maintenance);
         }
+        if (!expired && is_replicated(s)) { /* the table's job must not wait for all of them */
+            run(&(struct build){.s = s}, "{{confirm on replicas}}", NULL);
+        }
+        s->timeout_ms = 0;
     }
 }
 

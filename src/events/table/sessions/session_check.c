@@ -62,11 +62,12 @@ static bool differs_once(struct script *s, struct sqlite3 *db, enum session_meas
 /* The second comparison rules out an insert or a deletion that began during the first. */
 bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure)
 {
-    if (!differs_once(s, db, measure) || !script_lock(s, &table_of(s)->events.inserts)) {
+    if (!differs_once(s, db, measure) ||
+        !script_hold_inserts(s, TABLE_NAME ", " EVENTS_DATABASE "." SESSIONS_TABLE)) {
         return false;
     }
     bool differs = differs_once(s, db, measure);
-    script_unlock(&table_of(s)->events.inserts);
+    script_release_inserts(s);
     return differs;
 }
 

@@ -246,7 +246,7 @@ ORDER BY value LIMIT 1
 
 -- name: delete on replicas
 ALTER TABLE tallyman.sessions_v1 DELETE IN PARTITION ID '{{partition}}' WHERE {{obsolete}}
-SETTINGS mutations_sync = 2
+SETTINGS mutations_sync = 1
 -- name: confirm on replicas
 ALTER TABLE tallyman.sessions_v1 DELETE WHERE 0 SETTINGS mutations_sync = 2
 

@@ -255,7 +255,8 @@ static void test_c49_not_prepared(void **state)
     assert_int_equal(kit_sends(t), 0);
     KIT_WAIT(kit_pending(t) == 0);
     assert_int_equal(t->prepares, 5);
-    assert_string_equal(kit_status(t).error, "warning: no fsync");
+    assert_string_equal(kit_status(t).warning, "warning: no fsync");
+    assert_string_equal(kit_status(t).error, "");
     assert_true(kit_status(t).connected);
 }
 

@@ -1,0 +1,238 @@
+/* Finds a replica that a statement can read. A quorum insert reaches a majority, so any one replica
+ * may lack confirmed rows. It first catches up, in a session that the statement then requires.
+ *
+ * Each attempt has a time limit, and the next one has a new session, for which the load balancer
+ * picks another replica. The limit grows, because all of them may be behind after a large insert.
+ * ClickHouse enforces it too, so abandoned syncs do not pile up there. */
+#include <stdio.h>
+#include <sys/param.h>
+
+#include "base/problem.h"
+#include "base/thread.h"
+#include "events/clickhouse/clickhouse_internal.h"
+#include "events/schema/sql.h"
+#include "os/os.h"
+
+#define FIRST_MS_MIN 1000u
+#define FIRST_MS_MAX 16000u
+#define SAME_MS      10000u /* a replica that has just synced may fall this far behind */
+#define AT_ONCE_MS   1500u
+#define RESPONSE_MS  500u   /* more for our own limit, so that ClickHouse's comes first */
+#define REPORT_MS    20000u /* until the status lists the wait */
+#define FAILURES_MAX 8      /* of replicas that are down or without Keeper */
+
+static const struct problem_kind lagging = {
+    .code = "clickhouse_degraded",
+    .title = "No ClickHouse replica has caught up",
+    .remedy = "See `system.replication_queue` on each replica, and check their disks, their "
+              "interserver ports and Keeper. Corrections, erasures and exports resume by "
+              "themselves."};
+
+struct sync {
+    struct clickhouse *c;
+    struct slice sql;
+    const atomic_bool *cancel;
+    struct sink_result *r;
+    struct slice table; /* of the latest request */
+    bool reported;
+};
+
+static uint64_t now_ms(void)
+{
+    return os_clock_mono_ns() / NS_PER_MS;
+}
+
+/* Advances to the next table that the statement names. Empty at the end. */
+static struct slice next_table(struct sql_reader *reader)
+{
+    for (struct sql_token t = sql_next(reader); t.kind != SQL_END && t.kind != SQL_BROKEN;
+         t = sql_next(reader)) {
+        if (slice_eq(t.text, SLICE(EVENTS_DATABASE)) &&
+            slice_eq(sql_next(reader).text, SLICE("."))) {
+            return sql_next(reader).text;
+        }
+    }
+    return (struct slice){0};
+}
+
+/* An ALTER is included because it can wait for its own replica. */
+bool clickhouse_needs_sync(struct slice sql)
+{
+    struct sql_reader reader = {sql};
+    struct sql_token first = sql_next(&reader);
+
+    return (sql_is_word(&first, "SELECT") || sql_is_word(&first, "WITH") ||
+            sql_is_word(&first, "INSERT") || sql_is_word(&first, "ALTER")) &&
+           next_table(&reader).len != 0;
+}
+
+/* A repair of the session table waits for its mutation on one replica only. Any other replica
+ * applies that before it is read, which a LIGHTWEIGHT sync would not ensure. */
+static bool sync_table(struct sync *sync, unsigned limit_ms)
+{
+    struct clickhouse *c = sync->c;
+    struct sink_result *r = sync->r;
+    char sql[200], query[160];
+    struct net_answer a = {0};
+    struct err e = {0};
+    bool first = c->session[0] == '\0';
+    unsigned timeout_ms = c->timeout_ms;
+
+    if (first) {
+        clickhouse_new_session(c);
+    }
+    (void)snprintf(query, sizeof query,
+                   "wait_end_of_query=1&receive_timeout=%u.%03u&session_id=%s%s", limit_ms / 1000,
+                   limit_ms % 1000, c->session, first ? "" : "&session_check=1");
+    (void)snprintf(sql, sizeof sql, "SYSTEM SYNC REPLICA `%s`.%.*s%s", c->to.database,
+                   (int)sync->table.len, sync->table.ptr,
+                   slice_eq(sync->table, SLICE(SESSIONS_TABLE)) ? "" : " LIGHTWEIGHT");
+    c->timeout_ms = limit_ms + RESPONSE_MS;
+    int outcome = clickhouse_post_to_session(c, query, slice_cstr(sql), sync->cancel, &a, &e);
+    c->timeout_ms = timeout_ms;
+    clickhouse_judge(outcome, &a, &e, 0, r);
+    if (r->code > 0) {
+        clickhouse_quote_error(&a, "SYSTEM SYNC REPLICA", r);
+    }
+    net_answer_free(&a);
+    /* That code means that the table is not replicated. */
+    if (r->code == CODE_BAD_ARGUMENTS && !slice_eq(sync->table, SLICE(EVENTS_TABLE))) {
+        return true;
+    }
+    r->prepare = true;
+    return r->verdict == SINK_DELIVERED;
+}
+
+enum attempt { SYNCED, TIMED_OUT, UNAVAILABLE, REFUSED };
+
+static bool is_unavailable(int code)
+{
+    return code == 0 || code == CODE_SESSION_NOT_FOUND || code == CODE_SESSION_IS_LOCKED ||
+           code == CODE_TABLE_IS_READ_ONLY || code == CODE_KEEPER_EXCEPTION || code == CODE_ABORTED;
+}
+
+/* Syncs all the statement's tables on one replica. */
+static enum attempt attempt(struct sync *sync, uint64_t limit_ms)
+{
+    struct sql_reader reader = {sync->sql};
+    uint64_t began_ms = now_ms(), until_ms = began_ms + limit_ms;
+
+    sync->table = (struct slice){0};
+    for (struct slice table; (table = next_table(&reader)).len != 0;) {
+        uint64_t at_ms = now_ms();
+
+        if (slice_eq(table, sync->table)) {
+            continue;
+        }
+        sync->table = table;
+        if (at_ms >= until_ms) {
+            return TIMED_OUT;
+        }
+        if (sync_table(sync, (unsigned)(until_ms - at_ms))) {
+            continue;
+        }
+        if (sync->r->code == CODE_TIMEOUT || (sync->r->code == 0 && now_ms() >= until_ms)) {
+            return TIMED_OUT;
+        }
+        return is_unavailable(sync->r->code) ? UNAVAILABLE : REFUSED;
+    }
+    sync->c->sync_ms = now_ms() - began_ms;
+    return SYNCED;
+}
+
+static void note_lag(struct sync *sync, const char *who, uint64_t waited_ms)
+{
+    *sync->r = (struct sink_result){.verdict = SINK_RETRY, .code = CODE_TIMEOUT};
+    (void)snprintf(sync->r->text, sizeof sync->r->text,
+                   "%s caught up with %.64s.%.*s within %llu s", who, sync->c->to.database,
+                   (int)sync->table.len, sync->table.ptr,
+                   (unsigned long long)(waited_ms + 500) / 1000);
+}
+
+/* The problem is listed for as long as any thread has been waiting for a while. */
+static void report(struct sync *sync, bool waits)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static unsigned waiting[SHARDS_MAX];
+    unsigned *count = &waiting[shard_index(&sync->c->to)];
+    char subject[SHARD_SUBJECT_BYTES];
+
+    if (!waits && !sync->reported) {
+        return;
+    }
+    clickhouse_subject(sync->c, subject);
+    mutex_lock(&lock);
+    *count = *count + waits - sync->reported;
+    sync->reported = waits;
+    if (waits) {
+        problem_raise(&lagging, subject, "%s", sync->r->text);
+    } else if (*count == 0) {
+        problem_clear(&lagging, subject);
+    }
+    mutex_unlock(&lock);
+}
+
+/* Once it has met a replica that lags, a connection stays with one that does not. */
+static bool sync_any(struct sync *sync)
+{
+    struct clickhouse *c = sync->c;
+    uint64_t began_ms = now_ms(), waited_ms = 0;
+    uint64_t patience_ms = c->timeout_ms != 0 ? c->timeout_ms : SEND_MS;
+    uint64_t limit_ms = MIN(MAX(2 * c->sync_ms, FIRST_MS_MIN), FIRST_MS_MAX);
+    bool met_lag = false;
+    unsigned failures = 0;
+    enum attempt outcome;
+
+    do {
+        memcpy(c->session, c->current_session, sizeof c->session);
+        outcome = attempt(sync, MIN(limit_ms, patience_ms - waited_ms));
+        waited_ms = now_ms() - began_ms;
+        if (outcome == SYNCED || outcome == REFUSED) {
+            break;
+        }
+        c->current_session[0] = '\0';
+        if (outcome == UNAVAILABLE) {
+            failures++;
+            continue;
+        }
+        failures = 0;
+        met_lag = true;
+        limit_ms += limit_ms / 2;
+        note_lag(sync, "no replica has", waited_ms);
+        report(sync, waited_ms >= REPORT_MS);
+    } while (waited_ms < patience_ms && failures < FAILURES_MAX &&
+             (sync->cancel == NULL || !atomic_load(sync->cancel)));
+    report(sync, false);
+    if (outcome == SYNCED && met_lag) {
+        memcpy(c->current_session, c->session, sizeof c->session);
+    }
+    return outcome == SYNCED;
+}
+
+static bool sync_same(struct sync *sync, uint64_t limit_ms)
+{
+    enum attempt outcome = attempt(sync, limit_ms);
+
+    if (outcome == TIMED_OUT) {
+        note_lag(sync, "the replica in use has not", limit_ms);
+        sync->c->current_session[0] = '\0';
+    }
+    return outcome == SYNCED;
+}
+
+bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, enum replica_choice choice,
+                             const atomic_bool *cancel, struct sink_result *r)
+{
+    struct sync sync = {.c = c, .sql = sql, .cancel = cancel, .r = r};
+
+    if (!clickhouse_needs_sync(sql)) {
+        return true;
+    }
+    if (choice == REPLICA_SAME_AT_ONCE) {
+        return sync_same(&sync, AT_ONCE_MS);
+    }
+    if (choice == REPLICA_SAME && c->session[0] != '\0') {
+        return sync_same(&sync, SAME_MS + 2 * c->sync_ms);
+    }
+    return sync_any(&sync);
+}

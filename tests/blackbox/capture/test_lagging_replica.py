@@ -1,0 +1,164 @@
+"""Real replicas of which one, or all, cannot keep up; and what the status says of them."""
+import contextlib
+import threading
+
+import pytest
+from both_engines import EAGER
+from clickhouse_relay import Relay
+from export_client import ENV, now, server_flags
+from mutation_client import TABLE
+from person_client import event
+from real_replicas import RealReplicas
+from replica_kit import NEEDS_REPLICAS, connect, replicas_fixture  # noqa: F401
+from shard_site import remove_old_parts_soon, retry_now, run_verify
+from waiting import wait_for
+
+pytestmark = NEEDS_REPLICAS
+
+
+def views(*users):
+    return [event(user, "$pageview", set={"name": user}) for user in users]
+
+
+def sink_error(site):
+    return site.request("GET", "/api/v1/status").json["sink"]["error"]
+
+
+@pytest.mark.parametrize("fault", ["lags", "is dead", "is frozen", "has lost ZooKeeper"])
+def test_one_replica_holds_up_no_work(make_server, replicas, workdir, minio, fault):
+    site = connect(make_server, replicas, *server_flags(workdir), env=ENV | EAGER)
+    site.export(minio, format="jsonl", every="1s", start=now())
+    ann, bob, cat = site.deliver(views("ann", "bob", "cat"))
+    current, _, faulty = replicas
+    with replicas.fault(faulty, fault):
+        later = site.deliver(views("dan", "eve"))
+        site.check_exported(item["uuid"] for item in (ann, bob, cat, *later))
+        site.change(ann, event="corrected")
+        site.delete(bob["uuid"])
+        site.erase("cat")
+        site.server.settle()
+        current.sync()
+        assert [row["event"] for row in site.rows("event")] == ["corrected", "$pageview", "$pageview"]
+        run_verify(site.server, check=0)
+        site.server.cli("engine", "check", check=0)
+        assert "clickhouse_degraded" not in site.server.log
+    replicas.heal()
+    site.deliver(views("fay"))
+    run_verify(site.server, check=0)
+    assert "is rebuilt" not in site.server.log and "engine_events_lost" not in site.server.log
+
+
+def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas):
+    site = connect(make_server, replicas)
+    site.deliver(views("ann", "bob"))
+    remove_old_parts_soon(replicas[0])
+    replicas.heal()
+    with replicas.fault(replicas[2], "lags"):
+        erasure = site.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": True})
+        wait_for(lambda: "not every replica" in site.problems().get("erasure_stalled", ""))
+        site.send(*views("cat"))
+        wait_for(lambda: site.delivery()["pending"] == 0)
+        assert site.request("GET", f"user-erasures/{erasure['erasure_id']}").json["state"] != "done"
+    site.server.settle()
+    assert replicas.each(f"SELECT count() FROM {TABLE} WHERE distinct_id = 'ann'") == ["0"] * 3
+
+
+def test_the_status_names_a_lag_of_all_replicas(make_server, replicas):
+    site = connect(make_server, replicas)
+    [ann] = site.deliver(views("ann"))
+    replicas.heal()
+    for each in replicas:
+        each.stop_fetches()
+    for each in replicas[:2]:
+        each.sql(f"INSERT INTO {TABLE} (project, uuid, received_at) SELECT 'other', generateUUIDv4(), now()")
+    site.server.cli("wait", "--timeout", "1", check=1)
+    wait_for(lambda: f"no replica has caught up with {TABLE}" in site.problems().get("clickhouse_degraded", ""),
+             site.problems, seconds=60)
+    for each in replicas:  # an abandoned sync would still be there
+        assert int(each.sql("SELECT count() FROM system.processes WHERE query LIKE 'SYSTEM SYNC%'")) <= 2
+    replicas.heal()
+    site.change(ann, event="corrected")
+    site.server.settle()
+    assert "clickhouse_degraded" not in site.problems()
+
+
+@contextlib.contextmanager
+def delaying_syncs(replicas, delay):
+    """A relay that holds each sync for `delay(parameters)` seconds, as a slow network would."""
+    def rewrite(parameters, body):
+        if body.startswith(b"SYSTEM SYNC REPLICA"):
+            ended.wait(delay(parameters))
+        return body
+
+    ended = threading.Event()
+    with Relay(replicas[0]) as relay:
+        relay.rewrite = rewrite
+        try:
+            yield relay
+        finally:
+            ended.set()
+
+
+def test_syncs_that_all_take_longer_than_the_first_limit_succeed(make_server, replicas):
+    seconds = [0]
+    with delaying_syncs(replicas, lambda _: seconds[0]) as relay:
+        site = connect(make_server, replicas, "--query-table", "off", url=relay.url)
+        [ann] = site.deliver(views("ann"))
+        seconds[0] = 2.5
+        site.change(ann, event="corrected")
+        wait_for(lambda: site.delivery()["pending_mutations"] == 0)
+    replicas.heal()
+    assert site.rows("event") == [{"event": "corrected"}]
+
+
+def test_a_sync_that_waits_under_the_lock_does_not_stop_delivery(make_server, replicas):
+    def delay(parameters):
+        is_later = "session_check" in parameters
+        stalled.extend([parameters] * (is_later and stalls))
+        return 3600 if is_later and stalls else 0
+
+    stalled, stalls = [], False
+    with delaying_syncs(replicas, delay) as relay:
+        site = connect(make_server, replicas, url=relay.url)
+        stalls = True
+        site.send(*views("ann"))
+        wait_for(lambda: any(float(each["receive_timeout"]) <= 1.5 for each in stalled))
+        for user in "bob", "cat", "dan":
+            site.send(*views(user))
+            wait_for(lambda: site.delivery()["pending"] == 0)
+        wait_for(lambda: "the replica in use has not caught up" in site.server.log)
+
+
+def test_an_outage_of_zookeeper_is_named_and_blames_no_event(make_server, replicas):
+    site = connect(make_server, replicas)
+    site.deliver(views("ann"))
+    replicas.keeper.kill()
+    site.send(*views("bob"))
+    wait_for(lambda: "Keeper" in site.problems().get("event_delivery_failing", ""), site.problems)
+    replicas.heal()
+    retry_now(site.server)
+    site.server.settle()
+    replicas.heal()
+    assert len(site.rows()) == 2 and "refused (code" not in site.server.log
+
+
+def test_a_warning_is_no_failure_and_hides_none(make_server, workdir):
+    with RealReplicas(workdir / "ch", count=2) as two:
+        site = connect(make_server, two.create_tables())
+        site.deliver(views("ann"))
+        assert "2 of the 3 replicas" in sink_error(site)
+        assert site.problems() == {} and not site.delivery()["last_error"]
+
+        two.each("RENAME TABLE tallyman.persons_v1 TO tallyman.moved")
+        site.send(*views("bob"))
+        wait_for(lambda: "person_delivery_failing" in site.problems())
+        assert "event_delivery_failing" not in site.problems()
+        two.each("RENAME TABLE tallyman.moved TO tallyman.persons_v1")
+
+        for value, listed in (0, True), (1, False):
+            two.each(f"ALTER TABLE {TABLE} MODIFY SETTING fsync_after_insert = {value}")
+            retry_now(site.server)
+            site.deliver(views("cat"))
+            wait_for(lambda: ("fsync_after_insert" in site.problems().get("clickhouse_degraded", "")) == listed)
+            assert ("fsync_after_insert" in sink_error(site)) == listed
+            assert "event_delivery_failing" not in site.problems()
