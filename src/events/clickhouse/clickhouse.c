@@ -75,6 +75,17 @@ void clickhouse_free(struct clickhouse *c)
     free(c);
 }
 
+void clickhouse_reconnect(struct clickhouse *c)
+{
+    struct net_target target = {.url = c->to.url, .unix_socket = c->to.unix_socket};
+    struct net *fresh;
+
+    if (net_open(&fresh, &target, &(struct err){0}) == 0) {
+        net_close(c->net);
+        c->net = fresh;
+    }
+}
+
 int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
                     const atomic_bool *cancel, struct net_answer *a, struct err *e)
 {
@@ -142,6 +153,9 @@ static void execute_once(struct clickhouse *c, const char *query, struct slice b
         /* Before 26.4, ClickHouse reports this for a table that sets async_insert. */
         c->wrote_nothing = true;
         r->prepare = true;
+    }
+    if (c->replicated && count != 0 && r->verdict != SINK_DELIVERED) {
+        clickhouse_reconnect(c);
     }
     net_answer_free(&a);
     buf_free(&full);

@@ -32,8 +32,7 @@ struct clickhouse {
     bool saw_summary;                /* the last response had ClickHouse's summary header */
     bool wrote_nothing;              /* an insert succeeded but reported no rows */
     char session[UNIQUE_NAME_BYTES]; /* of the server that was checked; "" if any server will do */
-    char current_session[UNIQUE_NAME_BYTES]; /* of a replica that synced after another did not */
-    uint64_t sync_ms;                        /* that the last sync took */
+    uint64_t sync_ms;                /* that the last sync took */
 };
 
 static inline bool clickhouse_check_is_outdated(const struct clickhouse *c)
@@ -49,6 +48,8 @@ void clickhouse_judge(int outcome, const struct net_answer *a, const struct err 
                       struct sink_result *r);
 /* Appends the URL parameter `query`, with the databases renamed. */
 void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql);
+/* Closes the connection, since a load balancer may keep it on one replica. */
+void clickhouse_reconnect(struct clickhouse *c);
 /* A POST with our credentials. query: as for net_do. */
 int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
                     const atomic_bool *cancel, struct net_answer *a, struct err *e) MUST_CHECK;

@@ -1,9 +1,9 @@
 /* Finds a replica that a statement can read. A quorum insert reaches a majority, so any one replica
  * may lack confirmed rows. It first catches up, in a session that the statement then requires.
  *
- * Each attempt has a time limit, and the next one has a new session, for which the load balancer
- * picks another replica. The limit grows, because all of them may be behind after a large insert.
- * ClickHouse enforces it too, so abandoned syncs do not pile up there. */
+ * Each attempt has a time limit, which grows, because all replicas may be behind after a large
+ * insert. ClickHouse enforces it too, so abandoned syncs do not pile up there. The replica that
+ * failed last is avoided for a while: a load balancer may well pick it again and again. */
 #include <stdio.h>
 #include <sys/param.h>
 
@@ -19,7 +19,13 @@
 #define AT_ONCE_MS   1500u
 #define RESPONSE_MS  500u   /* more for our own limit, so that ClickHouse's comes first */
 #define REPORT_MS    20000u /* until the status lists the wait */
-#define FAILURES_MAX 8      /* of replicas that are down or without Keeper */
+#define AVOID_MS     30000u
+#define PICKS_MAX    8 /* sessions that are opened in search of another replica */
+#define FAILURES_MAX 8 /* of replicas that are down or without Keeper */
+
+#define SERVER_SQL                                                           \
+    "SELECT bitOr(bitShiftRight(cityHash64(serverUUID()), 2), 1) AS server " \
+    "SETTINGS output_format_json_quote_64bit_integers = 0 FORMAT JSONEachRow"
 
 static const struct problem_kind lagging = {
     .code = "clickhouse_degraded",
@@ -27,6 +33,12 @@ static const struct problem_kind lagging = {
     .remedy = "See `system.replication_queue` on each replica, and check their disks, their "
               "interserver ports and Keeper. Corrections, erasures and exports resume by "
               "themselves."};
+
+/* Of each shard's replicas, for all threads. */
+static struct lag {
+    _Atomic uint64_t avoided, until_ms; /* the former as ask_server gives it */
+    unsigned waiting;                   /* threads for which the problem is listed */
+} lags[SHARDS_MAX];
 
 struct sync {
     struct clickhouse *c;
@@ -66,15 +78,12 @@ bool clickhouse_needs_sync(struct slice sql)
            next_table(&reader).len != 0;
 }
 
-/* A repair of the session table waits for its mutation on one replica only. Any other replica
- * applies that before it is read, which a LIGHTWEIGHT sync would not ensure. */
-static bool sync_table(struct sync *sync, unsigned limit_ms)
+/* Sends a statement in c->session, which it opens if there is none. */
+static int post(struct sync *sync, const char *sql, unsigned limit_ms, struct net_answer *a,
+                struct err *e)
 {
     struct clickhouse *c = sync->c;
-    struct sink_result *r = sync->r;
-    char sql[200], query[160];
-    struct net_answer a = {0};
-    struct err e = {0};
+    char query[180];
     bool first = c->session[0] == '\0';
     unsigned timeout_ms = c->timeout_ms;
 
@@ -84,13 +93,74 @@ static bool sync_table(struct sync *sync, unsigned limit_ms)
     (void)snprintf(query, sizeof query,
                    "wait_end_of_query=1&receive_timeout=%u.%03u&session_id=%s%s", limit_ms / 1000,
                    limit_ms % 1000, c->session, first ? "" : "&session_check=1");
-    (void)snprintf(sql, sizeof sql, "SYSTEM SYNC REPLICA `%s`.%.*s%s", c->to.database,
+    c->timeout_ms = limit_ms + RESPONSE_MS;
+    int outcome = clickhouse_post_to_session(c, query, slice_cstr(sql), sync->cancel, a, e);
+    c->timeout_ms = timeout_ms;
+    return outcome;
+}
+
+/* ---- avoiding a replica ---- */
+
+/* A number for the server that has the session, or 0 if it does not respond. */
+static uint64_t ask_server(struct sync *sync)
+{
+    struct net_answer a = {0};
+    int outcome = post(sync, SERVER_SQL, FIRST_MS_MIN, &a, &(struct err){0});
+    int64_t server =
+        outcome == 0 && a.status == 200 ? statement_number(buf_slice(&a.body), "server") : 0;
+
+    net_answer_free(&a);
+    return (uint64_t)server;
+}
+
+static void avoid_server(struct sync *sync)
+{
+    struct lag *lag = &lags[shard_index(&sync->c->to)];
+    /* Without ClickHouse's own error, the server would not respond now either. */
+    uint64_t server = sync->r->code > 0 ? ask_server(sync) : 0;
+
+    if (server != 0) {
+        lag->avoided = server;
+        lag->until_ms = now_ms() + AVOID_MS;
+    }
+    clickhouse_reconnect(sync->c);
+}
+
+/* Leaves a session on a replica that is not avoided, or none. */
+static void pick_server(struct sync *sync)
+{
+    const struct lag *lag = &lags[shard_index(&sync->c->to)];
+
+    sync->c->session[0] = '\0';
+    for (int picks = 0; picks < PICKS_MAX && now_ms() < lag->until_ms; picks++) {
+        uint64_t server = ask_server(sync);
+
+        if (server != 0 && server != lag->avoided) {
+            return;
+        }
+        sync->c->session[0] = '\0';
+        clickhouse_reconnect(sync->c);
+        if (server == 0) {
+            return;
+        }
+    }
+}
+
+/* ---- syncing ---- */
+
+/* A repair of the session table waits for its mutation on one replica only. Any other replica
+ * applies that before it is read, which a LIGHTWEIGHT sync would not ensure. */
+static bool sync_table(struct sync *sync, unsigned limit_ms)
+{
+    struct sink_result *r = sync->r;
+    char sql[200];
+    struct net_answer a = {0};
+    struct err e = {0};
+
+    (void)snprintf(sql, sizeof sql, "SYSTEM SYNC REPLICA `%s`.%.*s%s", sync->c->to.database,
                    (int)sync->table.len, sync->table.ptr,
                    slice_eq(sync->table, SLICE(SESSIONS_TABLE)) ? "" : " LIGHTWEIGHT");
-    c->timeout_ms = limit_ms + RESPONSE_MS;
-    int outcome = clickhouse_post_to_session(c, query, slice_cstr(sql), sync->cancel, &a, &e);
-    c->timeout_ms = timeout_ms;
-    clickhouse_judge(outcome, &a, &e, 0, r);
+    clickhouse_judge(post(sync, sql, limit_ms, &a, &e), &a, &e, 0, r);
     if (r->code > 0) {
         clickhouse_quote_error(&a, "SYSTEM SYNC REPLICA", r);
     }
@@ -131,10 +201,12 @@ static enum attempt attempt(struct sync *sync, uint64_t limit_ms)
         if (sync_table(sync, (unsigned)(until_ms - at_ms))) {
             continue;
         }
-        if (sync->r->code == CODE_TIMEOUT || (sync->r->code == 0 && now_ms() >= until_ms)) {
-            return TIMED_OUT;
+        int code = sync->r->code;
+        bool timed_out = code == CODE_TIMEOUT || (code == 0 && now_ms() >= until_ms);
+        if (!timed_out && !is_unavailable(code)) {
+            return REFUSED;
         }
-        return is_unavailable(sync->r->code) ? UNAVAILABLE : REFUSED;
+        return timed_out ? TIMED_OUT : UNAVAILABLE;
     }
     sync->c->sync_ms = now_ms() - began_ms;
     return SYNCED;
@@ -153,8 +225,7 @@ static void note_lag(struct sync *sync, const char *who, uint64_t waited_ms)
 static void report(struct sync *sync, bool waits)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    static unsigned waiting[SHARDS_MAX];
-    unsigned *count = &waiting[shard_index(&sync->c->to)];
+    unsigned *count = &lags[shard_index(&sync->c->to)].waiting;
     char subject[SHARD_SUBJECT_BYTES];
 
     if (!waits && !sync->reported) {
@@ -172,40 +243,34 @@ static void report(struct sync *sync, bool waits)
     mutex_unlock(&lock);
 }
 
-/* Once it has met a replica that lags, a connection stays with one that does not. */
 static bool sync_any(struct sync *sync)
 {
     struct clickhouse *c = sync->c;
     uint64_t began_ms = now_ms(), waited_ms = 0;
     uint64_t patience_ms = c->timeout_ms != 0 ? c->timeout_ms : SEND_MS;
     uint64_t limit_ms = MIN(MAX(2 * c->sync_ms, FIRST_MS_MIN), FIRST_MS_MAX);
-    bool met_lag = false;
     unsigned failures = 0;
     enum attempt outcome;
 
     do {
-        memcpy(c->session, c->current_session, sizeof c->session);
+        pick_server(sync);
         outcome = attempt(sync, MIN(limit_ms, patience_ms - waited_ms));
         waited_ms = now_ms() - began_ms;
         if (outcome == SYNCED || outcome == REFUSED) {
             break;
         }
-        c->current_session[0] = '\0';
+        avoid_server(sync);
         if (outcome == UNAVAILABLE) {
             failures++;
             continue;
         }
         failures = 0;
-        met_lag = true;
         limit_ms += limit_ms / 2;
         note_lag(sync, "no replica has", waited_ms);
         report(sync, waited_ms >= REPORT_MS);
     } while (waited_ms < patience_ms && failures < FAILURES_MAX &&
              (sync->cancel == NULL || !atomic_load(sync->cancel)));
     report(sync, false);
-    if (outcome == SYNCED && met_lag) {
-        memcpy(c->current_session, c->session, sizeof c->session);
-    }
     return outcome == SYNCED;
 }
 
@@ -215,7 +280,6 @@ static bool sync_same(struct sync *sync, uint64_t limit_ms)
 
     if (outcome == TIMED_OUT) {
         note_lag(sync, "the replica in use has not", limit_ms);
-        sync->c->current_session[0] = '\0';
     }
     return outcome == SYNCED;
 }
