@@ -165,7 +165,14 @@ void clickhouse_execute(struct clickhouse *c, const char *query, struct slice bo
                         const atomic_bool *cancel, struct buf *output, struct sink_result *r)
 {
     bool was_adopted = c->adopted;
+    bool any_replica = c->replicated && count != 0 && c->session[0] == '\0';
+    if (any_replica) {
+        clickhouse_pick_for_insert(c, cancel);
+    }
     execute_once(c, query, body, count, cancel, output, r);
+    if (any_replica) {
+        c->session[0] = '\0';
+    }
     /* Sessions also end after an idle minute and at a restart, which are not failures. */
     if ((r->code == CODE_SESSION_NOT_FOUND || r->code == CODE_SESSION_IS_LOCKED) &&
         clickhouse_recheck_table(c, cancel, r)) {

@@ -85,6 +85,8 @@ int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct s
 
 /* ---- clickhouse_sync.c ---- */
 bool clickhouse_needs_sync(struct slice sql);
+/* Sets c->session if a sync has lately found a replica that would refuse the insert. */
+void clickhouse_pick_for_insert(struct clickhouse *c, const atomic_bool *cancel);
 /* If `sql` reads tables, waits until one replica has all their rows, and sets c->session. */
 bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, enum replica_choice choice,
                              const atomic_bool *cancel, struct sink_result *r);

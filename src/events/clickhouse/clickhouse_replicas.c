@@ -31,8 +31,8 @@ void clickhouse_put_replicated_insert(const struct clickhouse *c, struct buf *qu
     if (c->has_deduplicate_insert) {
         buf_put_cstr(query, "&deduplicate_insert=disable");
     }
-    if (!c->has_own_quorum) { /* the timeout is below that of the request */
-        buf_put_cstr(query, "&insert_quorum=auto&insert_quorum_timeout=60000");
+    if (!c->has_own_quorum) { /* the timeout lets the status name a lag within a minute */
+        buf_put_cstr(query, "&insert_quorum=auto&insert_quorum_timeout=50000");
     }
 }
 

@@ -37,6 +37,7 @@ static const struct problem_kind lagging = {
 /* Of each shard's replicas, for all threads. */
 static struct lag {
     _Atomic uint64_t avoided, until_ms; /* the former as ask_server gives it */
+    atomic_bool refuses_inserts;        /* the avoided one: it does not merely lag */
     unsigned waiting;                   /* threads for which the problem is listed */
 } lags[SHARDS_MAX];
 
@@ -121,6 +122,7 @@ static void avoid_server(struct sync *sync)
 
     if (server != 0) {
         lag->avoided = server;
+        lag->refuses_inserts = sync->r->code != CODE_TIMEOUT;
         lag->until_ms = now_ms() + AVOID_MS;
     }
     clickhouse_reconnect(sync->c);
@@ -143,6 +145,13 @@ static void pick_server(struct sync *sync)
         if (server == 0) {
             return;
         }
+    }
+}
+
+void clickhouse_pick_for_insert(struct clickhouse *c, const atomic_bool *cancel)
+{
+    if (lags[shard_index(&c->to)].refuses_inserts) {
+        pick_server(&(struct sync){.c = c, .cancel = cancel});
     }
 }
 

@@ -80,7 +80,8 @@ static const struct known {
     {159, SINK_UNKNOWN, 0, "timed out"},
     {209, SINK_UNKNOWN, 0, "socket timed out"},
     {210, SINK_UNKNOWN, 0, "network error"},
-    {319, SINK_UNKNOWN, 0, "outcome of the insert unknown"},
+    {319, SINK_UNKNOWN, 0,
+     "outcome of the insert unknown: the other replicas lag, or Keeper is down"},
 };
 
 static const struct known *find_code(int code)

@@ -66,7 +66,7 @@
 
 static const struct problem_kind unchecked = {
     "engine_unchecked", "ClickHouse cannot be compared with the acknowledged events",
-    "Fix the cause, such as a missing right of `clickhouse_user`. The server retries.", false};
+    "Fix the cause that the detail names. The server retries.", false};
 
 /* Kept between steps, in memory only. */
 struct schedule {
