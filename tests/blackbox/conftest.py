@@ -24,7 +24,7 @@ from ports import free_port
 from waiting import HANG_SECONDS, QUERY_TIME, wait_for
 
 pytest_plugins = ["tiers", "resume"]
-pytest.register_assert_rewrite("model_external", "model_mistakes", "model_project", "model_run")
+pytest.register_assert_rewrite("model_external", "model_mistakes", "model_project", "model_replicas", "model_run")
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("TALLYMAN", str(ROOT / "build" / "tallyman"))

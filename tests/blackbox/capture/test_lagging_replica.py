@@ -51,7 +51,8 @@ def test_one_replica_holds_up_no_work(make_server, replicas, workdir, minio, fau
 def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas):
     site = connect(make_server, replicas)
     site.deliver(views("ann", "bob"))
-    remove_old_parts_soon(replicas[0])
+    for each in replicas:
+        remove_old_parts_soon(each)
     replicas.heal()
     with replicas.fault(replicas[2], "lags"):
         erasure = site.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": True})

@@ -13,8 +13,10 @@ from capture_cluster import CaptureInstance
 from export_client import ENV, now
 from model_external import ClusterRun, ShardRun
 from model_project import USERS
+from model_replicas import ReplicaRun
 from model_run import RELEASED, TIME_ORDER, UUID_ORDER, Run
 from real_postgres import Postgres
+from replica_kit import ON_X86
 
 WRITES = [Run.capture, Run.identify, Run.send_invalid, Run.import_file, Run.append_history, Run.correct, Run.delete]
 OTHERS = [Run.erase, Run.erase_physically, Run.expire, Run.quarantine, Run.poison, Run.replay,
@@ -33,7 +35,13 @@ OUTAGES = [ShardRun.stop_shard, ShardRun.kill_shard]
 # A detached part is attached before any other step, because a loss makes `wait` and backups fail.
 WHILE_DETACHED = [*WRITES, *OUTAGES, Run.reassign, Run.poison, Run.pause, Run.lose_receivers, Run.lose_bucket,
                   Run.kill_engine, Run.crash, Run.revoke, Run.sort_by_time, Run.set_clock_back]
-NEW_SEEDS = dict(zip(("embedded", "shards", "cluster"), map(int, os.environ.get("NEW_SEEDS", "18 3 3").split())))
+REPLICA_FAULTS = [*[ReplicaRun.kill_during_insert] * 2, *[ReplicaRun.lag_replica] * 2, ReplicaRun.restart_replica,
+                  ReplicaRun.cut_replica_from_keeper, ReplicaRun.lose_keeper]
+# Each run on replicas takes some of these, to leave its time to the faults.
+ON_REPLICAS = [Run.erase_physically, Run.expire, Run.quarantine, Run.poison, Run.replay, Run.recreate, Run.restore,
+               Run.pause, Run.lose_receivers, Run.lose_bucket, Run.crash, Run.revoke, Run.reassign]
+NEW_SEEDS = dict(zip(("embedded", "shards", "cluster", "replicas", "replicated shards"),
+                     map(int, os.environ.get("NEW_SEEDS", "18 3 3 4 2").split())))
 # All pytest workers must draw the same seeds. They are consecutive, so each layout gets a third of them.
 FIRST_NEW_SEED = random.Random(os.environ.get("PYTEST_XDIST_TESTRUNUID")).randrange(1000, 10**9)
 
@@ -92,6 +100,26 @@ def test_shards_agree_with_the_model_through_outages_and_growth(seed, query_tabl
     """The query table and the reports would be most of the short run's time."""
     with contextlib.ExitStack() as stack:
         play(ShardRun(seed, query_table, make_server, workdir, minio, stack), list(steps), halfway=[ShardRun.add_shard])
+
+
+def play_on_replicas(seed, shard_count, *fixtures):
+    with contextlib.ExitStack() as stack:
+        run = ReplicaRun(seed, shard_count, *fixtures, stack)
+        play(run, WRITES * 2 + REPLICA_FAULTS + [Run.erase] * 2 + run.rng.sample(ON_REPLICAS, 5))
+
+
+@ON_X86
+@pytest.mark.usefixtures("repeatable")
+@pytest.mark.parametrize("seed", seeds("replicas"))
+def test_replicas_agree_with_the_model_through_kills_and_lags(seed, make_server, workdir, minio):
+    play_on_replicas(seed, 1, make_server, workdir, minio)
+
+
+@ON_X86
+@pytest.mark.usefixtures("repeatable")
+@pytest.mark.parametrize("seed", seeds("replicated shards"))
+def test_replicas_within_shards_agree_with_the_model(seed, make_server, workdir, minio):
+    play_on_replicas(seed, 2, make_server, workdir, minio)
 
 
 @pytest.fixture

@@ -3,8 +3,8 @@ import pytest
 from real_replicas import SUPPORTED, RealReplicas
 from shard_site import Site
 
-NEEDS_REPLICAS = [pytest.mark.integration,
-                  pytest.mark.skipif(not SUPPORTED, reason="the patch of the engine library is for x86-64")]
+ON_X86 = pytest.mark.skipif(not SUPPORTED, reason="the patch of the engine library is for x86-64")
+NEEDS_REPLICAS = [pytest.mark.integration, ON_X86]
 
 
 @pytest.fixture(name="replicas")
