@@ -1,4 +1,4 @@
-"""posthog-node sends events while replicas are killed in the middle of inserts. Each stays down until the retry ends."""
+"""posthog-node sends events while replicas are killed during inserts. Each stays down until the retry ends."""
 import contextlib
 import json
 import random

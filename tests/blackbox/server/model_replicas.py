@@ -35,8 +35,8 @@ class ReplicaRun(Run):
         for number, shard in enumerate(self.shards, 1):
             shard.create_tables(*(["--shard", str(number), "--clickhouse-cluster", CLUSTER] if shard_count > 1 else []))
         in_parallel(remove_old_parts_soon, self.replicas)
-        super().__init__(seed, lambda *flags, env: make_server(*flags, *target, "--clickhouse-readers", "file", env=env),
-                         workdir, minio, stack)
+        target += "--clickhouse-readers", "file"
+        super().__init__(seed, lambda *flags, env: make_server(*flags, *target, env=env), workdir, minio, stack)
         readers = self.server.cli("clickhouse", "readers", check=0).stdout
         for each in self.replicas:
             each.write("users.d", readers)

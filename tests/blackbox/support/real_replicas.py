@@ -1,4 +1,4 @@
-"""Real ClickHouse replicas on loopback: ZooKeeper, the engine library's server several times, and a round-robin HAProxy.
+"""Real ClickHouse replicas on loopback: ZooKeeper, copies of the engine library's server, and a round-robin HAProxy.
 
 That server cannot replicate by itself, so replica_hooks.c patches the loaded library. It has no `ON CLUSTER`, so each
 replica gets each statement of `tallyman clickhouse ddl`. The users and profiles are those of real_clickhouse.py.
