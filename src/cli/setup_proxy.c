@@ -179,32 +179,36 @@ int setup_plan_caddy(struct setup_section *section, const struct setup_site *sit
     return r;
 }
 
-static void put_nginx_upstream(struct setup_section *section, const struct setup_site *site,
-                               const char *name)
+/* Returns what proxy_pass must name. From 1.29.7 on, nginx gives every `upstream` block a pool, so
+ * a site without one has no such block. */
+static const char *put_nginx_upstream(struct setup_section *section, const struct setup_site *site,
+                                      const char *name)
 {
     struct buf *out = &section->wanted;
     unsigned workers = setup_nginx_workers(section->path);
 
-    buf_printf(out, "upstream %s {\n    server %s;\n", name, site->upstream);
     if (site->pool_size < workers) {
-        buf_put_cstr(out, "    # connections_max or idle_timeout_ms is too low for keepalive.\n");
-    } else {
-        buf_printf(out,
-                   "    # A quarter of connections_max, divided by worker_processes (%u).\n"
-                   "    keepalive %u;\n"
-                   "    # Close idle connections before a stopping Tallyman does.\n"
-                   "    keepalive_timeout %ums;\n",
-                   workers, site->pool_size / workers, SETUP_POOL_IDLE_MS);
+        buf_put_cstr(out, "# connections_max or idle_timeout_ms is too low for keepalive.\n");
+        return site->upstream;
     }
-    buf_put_cstr(out, "}\n\n");
+    buf_printf(out,
+               "upstream %s {\n"
+               "    server %s;\n"
+               "    # A quarter of connections_max, divided by worker_processes (%u).\n"
+               "    keepalive %u;\n"
+               "    # Close idle connections before a stopping Tallyman does.\n"
+               "    keepalive_timeout %ums;\n"
+               "}\n\n",
+               name, site->upstream, workers, site->pool_size / workers, SETUP_POOL_IDLE_MS);
+    return name;
 }
 
 int setup_plan_nginx(struct setup_section *section, const struct setup_site *site, struct err *e)
 {
-    char certbot[2][SETUP_HOST_SIZE + 40], upstream[SETUP_HOST_SIZE + 20];
+    char certbot[2][SETUP_HOST_SIZE + 40], name[SETUP_HOST_SIZE + 20];
 
     /* All sites of one nginx share the names of upstreams. */
-    (void)snprintf(upstream, sizeof upstream, "tallyman_%s_%u", site->host, site->port);
+    (void)snprintf(name, sizeof name, "tallyman_%s_%u", site->host, site->port);
     (void)snprintf(certbot[0], sizeof certbot[0], "/etc/letsencrypt/live/%s/fullchain.pem",
                    site->host);
     (void)snprintf(certbot[1], sizeof certbot[1], "/etc/letsencrypt/live/%s/privkey.pem",
@@ -215,7 +219,7 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
 
     r = r != 0 ? r : check_other_sites(section, site->host, false, e);
     r = r != 0 ? r : check_certificate(certificate, key, e);
-    put_nginx_upstream(section, site, upstream);
+    const char *upstream = put_nginx_upstream(section, site, name);
     buf_printf(
         &section->wanted,
         "server {\n"

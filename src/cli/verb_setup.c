@@ -125,6 +125,18 @@ static int apply(const struct setup *s, struct err *e)
     return r;
 }
 
+/* A restart closes the public port, which matters once the proxy serves the site. */
+static void print_next_step(const struct setup *s)
+{
+    output_printf("Done. To apply it, run: sudo systemctl restart tallyman");
+    if (s->proxy->plan != NULL) {
+        output_printf("%s %s", s->proxy_file.found ? " && sudo systemctl reload" : "",
+                      s->proxy->name);
+    }
+    output_printf(
+        "\nAnyone can upload to a project that accepts files, unless it has --require-key.\n");
+}
+
 static int run(struct setup *s, struct err *e)
 {
     bool has_proxy = s->proxy->plan != NULL;
@@ -152,10 +164,7 @@ static int run(struct setup *s, struct err *e)
     }
     r = apply(s, e);
     if (r == 0) {
-        output_printf(
-            "Done. To apply it, run: sudo systemctl restart tallyman%s%s\n"
-            "Anyone can upload to a project that accepts files, unless it has --require-key.\n",
-            has_proxy ? " " : "", has_proxy ? s->proxy->name : "");
+        print_next_step(s);
     }
     return r;
 }

@@ -45,6 +45,8 @@ def test_the_workers_of_nginx_share_a_quarter_of_the_connections(files, main, se
     if main:
         (files.folder.parent / "nginx.conf").write_text(main)
     assert pools(files, "nginx", settings) == expected
+    # From 1.29.7 on, nginx gives every such block a pool.
+    assert len(re.findall(r"^upstream ", files.proxy.read_text(), re.M)) == len(expected)
 
 
 @pytest.mark.parametrize("settings, expected", [({"connections_max": 64}, [2, 16]), ({"connections_max": 4}, [1]),

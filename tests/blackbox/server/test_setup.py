@@ -89,6 +89,12 @@ def test_setup_adds_to_both_files_and_can_run_again(files):
     assert (without_section(files.settings), without_section(files.proxy)) == (original, OTHER_SITE + "\n")
 
 
+def test_only_the_first_run_advises_restarting_the_proxy(files):
+    assert "run: sudo systemctl restart tallyman caddy\n" in files.setup()
+    for url in URL, "https://new.example":
+        assert "run: sudo systemctl restart tallyman && sudo systemctl reload caddy\n" in files.setup(url=url)
+
+
 def test_the_example_is_the_nginx_site_that_setup_writes(files):
     assert "/etc/letsencrypt/live/tally.example/fullchain.pem: No such file" in files.refused("--proxy", "nginx")
     files.certificate.touch()
