@@ -1,9 +1,10 @@
 /* checkpoint: moving the WAL into the database, on a thread and a connection of its own.
  *
- * PASSIVE passes only: they never wait for the loop and never make it wait. A pass is wanted when a
- * quarter of wal_bytes_max waits to be moved. Past wal_bytes_max the loop holds its turns until a
- * pass that moved everything has ended; the next commit then begins the WAL anew. The same thread
- * reads the large table of receipts for the filter in front of it (receipts.h). */
+ * PASSIVE passes only: they never wait for the loop and never make it wait. A pass is wanted when
+ * 3/8 of wal_bytes_max wait to be moved. By then the queue has reused its pages, so each is written
+ * once, and with its neighbours. Past wal_bytes_max the loop holds its turns until a pass that
+ * moved everything has ended; the next commit then begins the WAL anew. The same thread reads the
+ * large table of receipts for the filter in front of it (receipts.h). */
 #ifndef STORE_CHECKPOINT_H
 #define STORE_CHECKPOINT_H
 

@@ -34,7 +34,7 @@ const struct store_options store_options_default = {
     .queue_bytes_max = UINT64_C(8) << 30,
     .project_events_max = 5000000,
     .project_bytes_max = UINT64_C(4) << 30,
-    .wal_bytes_max = UINT64_C(64) << 20,
+    .wal_bytes_max = UINT64_C(128) << 20,
     .threads = true,
 };
 

@@ -45,7 +45,7 @@ struct store_options {
     uint64_t queue_bytes_max;    /* 8 GiB of event texts */
     uint64_t project_events_max; /* half of each */
     uint64_t project_bytes_max;
-    uint64_t wal_bytes_max; /* 64 MiB: past it turns wait for a whole checkpoint */
+    uint64_t wal_bytes_max; /* 128 MiB: past it turns wait for a whole checkpoint */
     bool threads; /* false: no background checkpoints (tests; they call store_checkpoint) */
     /* May be NULL; else called, on another thread, when turns that waited for a checkpoint may go
      * on. Without it store_turn waits a little and says that more waits. */

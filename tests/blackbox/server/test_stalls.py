@@ -44,7 +44,7 @@ def test_a_reader_that_holds_the_wal(server, ending):
     with contextlib.ExitStack() as stack:
         reader = stack.enter_context(contextlib.closing(sqlite3.connect(server.data / "tallyman.sqlite")))
         reader.execute("BEGIN").execute("SELECT * FROM projects").fetchall()
-        while (queue := server.get("/api/v1/status", unix=True).json["queue"])["wal_bytes"] <= 64 << 20:
+        while (queue := server.get("/api/v1/status", unix=True).json["queue"])["wal_bytes"] <= 128 << 20:
             shop.capture_all([{"event": "e", "properties": {"p": os.urandom(50000).hex()}}] * 9)
         waiting = send(stack, server, "/api/v1/projects", {"id": "late"})
         await_stall(server, "queue")

@@ -297,7 +297,7 @@ static void test_held_while_a_pass_begins(void **state)
     do {
         assert_int_equal(put_in_time(&k, ++n), 0);
         store_get_status(k.s, &st);
-    } while (st.wal_bytes < k.options.wal_bytes_max / 3); /* a pass is wanted from a quarter on */
+    } while (st.wal_bytes < k.options.wal_bytes_max / 2); /* a pass is wanted from 3/8 on */
     while (failing_others_stopped() == 0) {
         assert_true(os_clock_mono_ns() < until);
         (void)sched_yield();
