@@ -77,6 +77,13 @@ class Server:
         self.wait_until("the persons are delivered", lambda: not self.api("projects/bench/persons/status")["pending"],
                         pause)
 
+    def grow_wal(self, send: Callable[[], object]) -> None:
+        """Repeats `send` until the WAL restarts. Until then, each commit also writes the file system's journal."""
+        longest = 0
+        while (length := self.api("status")["queue"]["wal_bytes"]) >= longest:
+            longest = length
+            send()
+
     def count_events(self) -> int:
         return int(self.query("SELECT count() AS n FROM events")[0]["n"])
 

@@ -35,6 +35,11 @@ def slow_volume(build: pathlib.Path, folder: pathlib.Path) -> Iterator[pathlib.P
         yield mount_point
 
 
+def write_operations(mount_point: pathlib.Path) -> int:
+    """All that the volume has served, including those of the file system's journal."""
+    return int(os.getxattr(mount_point.with_name("device"), "user.writes"))
+
+
 def sync_seconds(folder: pathlib.Path) -> float:
     """The median time to overwrite 4 KiB and sync it."""
     samples = []

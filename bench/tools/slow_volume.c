@@ -2,12 +2,15 @@
  *
  * The model has one queue, served in order of arrival, with a limit on bytes and on operations per
  * second, and a fixed latency. A completed write is durable, so a flush costs nothing.
- * bench/peers/slow_volume.py puts a file system on it. It ends when FILE is unmounted. */
+ * bench/peers/slow_volume.py puts a file system on it. It ends when FILE is unmounted.
+ * FILE's extended attribute user.writes is the number of writes so far. The kernel's own count
+ * includes flushes. */
 #define FUSE_USE_VERSION 31
 #include <errno.h>
 #include <fuse3/fuse.h>
 #include <stdatomic.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/param.h>
 #include <time.h>
 
@@ -18,7 +21,7 @@
 #define LATENCY_NS       NS_PER_MS
 
 static int image_fd;
-static _Atomic uint64_t queue_empty_ns;
+static _Atomic uint64_t queue_empty_ns, writes;
 
 static void delay(size_t bytes)
 {
@@ -61,14 +64,27 @@ static int on_write(const char *path, const char *p, size_t n, off_t at,
 {
     (void)path;
     (void)file;
+    writes++;
     delay(n);
     return (int)os_pwrite(image_fd, p, n, (uint64_t)at);
 }
 
+static int on_getxattr(const char *path, const char *name, char *value, size_t size)
+{
+    (void)path;
+    if (strcmp(name, "user.writes") != 0) {
+        return -ENODATA;
+    }
+    return snprintf(value, size, "%llu", (unsigned long long)writes);
+}
+
 int main(int argc, char **argv)
 {
-    static const struct fuse_operations operations = {
-        .init = on_init, .getattr = on_getattr, .read = on_read, .write = on_write};
+    static const struct fuse_operations operations = {.init = on_init,
+                                                      .getattr = on_getattr,
+                                                      .read = on_read,
+                                                      .write = on_write,
+                                                      .getxattr = on_getxattr};
 
     image_fd = argc == 3 ? os_open(argv[1], O_RDWR, 0) : -1;
     if (image_fd < 0) {

@@ -5,6 +5,7 @@
 scripts/bench lists the settings, and bench/README.md describes the method.
 """
 
+import concurrent.futures
 import contextlib
 import os
 import pathlib
@@ -18,12 +19,13 @@ from typing import NamedTuple
 
 from bench.peers.idle_machine import wait_for_idle_machine
 from bench.peers.installations import REAL_SITES, Installation, Plan
-from bench.peers.slow_volume import run
+from bench.peers.slow_volume import run, write_operations
 
 SMOKE = os.environ.get("SMOKE", "0") != "0"
 EVENTS = int(os.environ.get("EVENTS", 3000 if SMOKE else 30_000))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 5))
 RATE = int(os.environ.get("RATE", 1500))
+MEANS = "clickhouse_us", "total_us", "writes_per_1000"
 
 
 class Load(NamedTuple):
@@ -89,14 +91,33 @@ class Site:
         batch = statistics.fmean(map(int, load.batch.split("-")))
         wait_for_idle_machine()
         commits, before = site.server.count_commits(), site.cpu_seconds()
-        result = self.send(load, max(load.conns, int(events * load.share / batch)))
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            steady = site.plan.kind == "volume" and load.rate != 0
+            writes = pool.submit(self.later_writes, load.rate, events * load.share) if steady else None
+            result = self.send(load, max(load.conns, int(events * load.share / batch)))
         commits_per_s = (site.server.count_commits() - commits) * result["events_per_s"] / result["accepted"]
         site.server.wait_until_delivered(pause=0.1)
         site.server.wait_until("the installation is idle", self.is_idle, pause=0)
         costs = {f"{name}_us": (seconds - before[name]) * 1e6 / result["sent"]
                  for name, seconds in site.cpu_seconds().items()}
+        disk = {"writes_per_1000": writes.result()} if writes else {}
         return {"accepted_per_s": result["events_per_s"], "wait_us": result["p50_us"], "p99_us": result["p99_us"],
-                "commits_per_s": commits_per_s, **costs, "total_us": sum(costs.values())}
+                "commits_per_s": commits_per_s, **costs, "total_us": sum(costs.values()), **disk}
+
+    def warm_up(self) -> None:
+        """Grows the WAL and the caches."""
+        if not SMOKE:
+            self.installation.server.grow_wal(lambda: self.send(Load("5", 16), 400))
+        self.measure(Load("5", 256), min(EVENTS // 3, 10_000))
+
+    def later_writes(self, rate: int, events: float) -> float:
+        """The volume's write operations for 1,000 events in the second half of a steady load. In about its first
+        40 seconds, a rested server inserts more often."""
+        volume = self.installation.data.parent
+        time.sleep(events / 2 / rate)
+        before = write_operations(volume)
+        time.sleep(events / 2 / rate)
+        return (write_operations(volume) - before) * 1000 / (events / 2)
 
     def is_idle(self) -> bool:
         site = self.installation
@@ -106,10 +127,10 @@ class Site:
 
 
 def summary(rounds: list[dict[str, float]]) -> dict[str, float]:
-    """Merges fall into some rounds only, so the figures that include them are means."""
+    """Merges and checkpoints fall into some rounds only, so the figures that include them are means."""
     def middle(key: str) -> float:
         values = [r[key] for r in rounds]
-        return statistics.fmean(values) if key in ("clickhouse_us", "total_us") else statistics.median(values)
+        return statistics.fmean(values) if key in MEANS else statistics.median(values)
 
     return {key: middle(key) for key in rounds[0]}
 
@@ -122,7 +143,8 @@ def compare(sites: dict[str, Site], load: Load, label: str) -> None:
         print(label, name, *(f"{key}={value:.0f}" for key, value in figures.items()))
     if "baseline" in sites:
         ratios = {key: sorted(r["this"][key] / r["baseline"][key] for r in rounds)
-                  for key in ("accepted_per_s", "wait_us", "loop_us", "total_us")}
+                  for key in ("accepted_per_s", "wait_us", "loop_us", "total_us", "writes_per_1000")
+                  if key in summaries["this"]}
         print(label, "ratio", *(f"{key}={statistics.median(values):.2f} [{values[0]:.2f}..{values[-1]:.2f}]"
                                 for key, values in ratios.items()),
               f"mean_total_us={summaries['this']['total_us'] / summaries['baseline']['total_us']:.2f}")
@@ -134,7 +156,7 @@ def run_step(build: pathlib.Path, programs: dict[str, str], step: str) -> None:
     with contextlib.ExitStack() as stack:
         sites = {name: Site(Installation(stack, build, program, plan)) for name, program in programs.items()}
         for site in sites.values():
-            site.measure(Load("5", 256), EVENTS // 3)  # grows the WAL and the caches
+            site.warm_up()
         for load in loads:
             if load.conns in CONNS:
                 compare(sites, load, f"{step} {load.label()}")

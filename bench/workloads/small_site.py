@@ -74,12 +74,16 @@ def device_gib_per_day(build: pathlib.Path, program: str) -> float:
             return int(counters.split()[6]) * 512
 
         server.api("projects", {"id": "bench"})
+        earlier: list[object] = []
+        if not SMOKE:
+            server.grow_wal(lambda: earlier.extend(server.api("projects/bench/events", {"events": [{"event": "e"}]})
+                                                   for _ in range(100)))
         send(build, server, WARMUP, seed=2)
         before = written_bytes()
         send(build, server, SECONDS)
         written = written_bytes() - before
         server.wait_until_delivered()
-        server.check_count(EVENTS + round(WARMUP * RATE))
+        server.check_count(len(earlier) + EVENTS + round(WARMUP * RATE))
     return written / SECONDS * 86400 / 2**30
 
 
