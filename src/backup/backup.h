@@ -265,6 +265,7 @@ struct restore_result {
     struct restore_summary summary; /* the caller frees it, also after a failure */
     int64_t files_to_check;         /* at directory destinations */
     struct err unreviewed; /* why some of its decisions may not have been carried forward */
+    bool carries_nothing;  /* by design: it is a cluster's node, or they are another database's */
 };
 /* Makes `data` of a backup (number 0: the latest), paused. ERR_USAGE: data exists, or lies in the
  * backup, or the backup is from after undo_from_ms. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged
@@ -273,6 +274,8 @@ struct restore_result {
 int restore_run(const char *dir, uint64_t number, const char *data,
                 const struct restore_options *options, struct restore_result *out,
                 struct err *e) MUST_CHECK;
+/* ERR_NO_SPACE if `bytes` more in `data` would take a running server's disk reserve. */
+int restore_check_space(const char *data, uint64_t bytes, struct err *e) MUST_CHECK;
 /* A backup that is not a directory. */
 struct restore_source {
     struct slice list; /* backup.json */

@@ -146,6 +146,7 @@ static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e
         return 0;
     }
     int r = backup_join(path, c->scratch, name, &why);
+    r = r != 0 ? r : restore_check_space(c->data, entry->size, &why);
     r = r != 0 ? r
                : restore_entry(c->newest->dir == NULL ? &c->newest->source : NULL, c->tree, entry,
                                path, &why);
@@ -186,7 +187,7 @@ static int each_entry(struct carry *c, backup_entry_fn *fn, struct err *e)
 
 static int read_newest(struct carry *c, struct err *e)
 {
-    if (!os_is_missing(c->data, MEMBERSHIP_FILE)) {
+    if (c->out->carries_nothing) {
         return err_set(e, ERR_REFUSED, "the data of a cluster's node must stay as it was");
     }
     int r = each_entry(c, compare_key, e);
@@ -299,6 +300,7 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
     int r = backup_join(c.scratch, data, SCRATCH_DIR, e);
 
     out->unreviewed = newest->error;
+    out->carries_nothing = !os_is_missing(data, MEMBERSHIP_FILE);
     if (r == 0 && newest->number != 0 && read_newest(&c, &why) != 0) {
         out->unreviewed = why;
     }
@@ -309,6 +311,7 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
         r = store_carry_decisions(data, c.database, &out->carried, e);
     }
     if (r == ERR_REFUSED) {
+        out->carries_nothing = true;
         buf_clear(&c.erased);
         buf_clear(&c.deleted_files);
     }

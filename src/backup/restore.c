@@ -37,8 +37,7 @@
 #include "store/restore/backup_record.h"
 #include "store/restore/restored.h"
 
-#define PIECE_BYTES   (1u << 20)
-#define BESIDE_SERVER "a restore beside the running server"
+#define PIECE_BYTES (1u << 20)
 
 struct restore {
     struct bulk reader;
@@ -70,6 +69,11 @@ int restore_check(const char *data, struct err *e)
     /* Where no directory can be, opening it says so better. */
     bool none = r == -ENOENT || r == -ENOTDIR || r == -ENAMETOOLONG;
     return none ? 0 : err_os(e, r, "stat", path);
+}
+
+int restore_check_space(const char *data, uint64_t bytes, struct err *e)
+{
+    return disk_reserve_check(data, bytes, "a restore beside the running server", e);
 }
 
 /* ---- the backup ---- */
@@ -212,7 +216,7 @@ static int make_data(struct restore *t, struct err *e)
     }
     /* A repeat overwrites what the interrupted restore copied, so it is checked file by file. */
     if (r == 0 && os_is_missing(t->data, RESTORE_MARKER)) {
-        r = disk_reserve_check(t->data, t->out->about.bytes, BESIDE_SERVER, e);
+        r = restore_check_space(t->data, t->out->about.bytes, e);
     }
     return r == 0 ? mark(t, e) : r;
 }
@@ -298,7 +302,7 @@ static int restore_one(void *ctx, const struct backup_entry *entry, struct err *
     int r = backup_join(path, t->data, entry->path, e);
     if (r != 0 || !entry->directory) {
         if (r == 0 && path_is_missing(path)) {
-            r = disk_reserve_check(t->data, entry->size, BESIDE_SERVER, e);
+            r = restore_check_space(t->data, entry->size, e);
         }
         return r != 0 ? r : restore_file(t, entry, path, e);
     }

@@ -56,6 +56,10 @@ static int print_backup(void *ctx, const struct listed *backup, const struct err
             output_printf("%s", l->json ? ",\"events_elsewhere\":true"
                                         : ", without the events in an external ClickHouse");
         }
+        if (strcmp(a->engine, "left_out") == 0) {
+            output_printf("%s",
+                          l->json ? ",\"engine\":\"left_out\"" : ", without the engine's data");
+        }
         if (l->json) {
             output_printf(",\"verified\":%s}\n", backup->verified ? "true" : "false");
         } else { /* only a bucket has backups that skip the verification */

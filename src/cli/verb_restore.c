@@ -13,6 +13,21 @@
 
 #define VERB "restore"
 
+static bool lacks_decisions(const struct restore_result *t)
+{
+    return t->unreviewed.code != 0 && !t->carries_nothing;
+}
+
+static bool lacks_engine(const struct restore_result *t)
+{
+    return strcmp(t->about.engine, "left_out") == 0;
+}
+
+static bool is_incomplete(const struct restore_result *t)
+{
+    return lacks_decisions(t) || lacks_engine(t) || t->about.file_violations > 0;
+}
+
 static void print_json(const struct restore_result *t, const char *data, bool verified)
 {
     struct buf b = {0};
@@ -28,9 +43,21 @@ static void print_json(const struct restore_result *t, const char *data, bool ve
                t->about.engine, (unsigned long long)t->about.captured);
     backup_put_held(&b, &t->about.held);
     restore_summary_put_json(&b, t, data);
-    buf_put_cstr(&b, "}\n");
+    buf_printf(&b, ",\"incomplete\":%s}\n", is_incomplete(t) ? "true" : "false");
     output_put(buf_slice(&b));
     buf_free(&b);
+}
+
+static void print_lines(const struct restore_result *t, const char *data, bool verified)
+{
+    const char *state = verified ? ", verified" : "";
+
+    output_printf("restored %s%s: %llu files, %llu bytes, the backup of %s with %llu history "
+                  "events and %llu captured events\n",
+                  data, is_incomplete(t) ? ", incomplete" : state, (unsigned long long)t->files,
+                  (unsigned long long)t->bytes, t->about.made_at,
+                  (unsigned long long)t->about.events, (unsigned long long)t->about.captured);
+    output_printf("deliveries are paused until you run: tallyman sinks resume --data %s\n", data);
 }
 
 static void report_events(const struct backup_about *a)
@@ -89,7 +116,7 @@ static void report_decisions(const struct restore_result *t, uint64_t undo_from_
         output_error(VERB, "later corrections of events are undone: %lld; repeat them",
                      (long long)c->corrections);
     }
-    if (t->unreviewed.code != 0) {
+    if (t->unreviewed.code != 0 && t->carries_nothing) {
         output_error(VERB,
                      "cannot carry forward from the newest backup: %s. The status lists this "
                      "until you run `tallyman sinks resume --reviewed`",
@@ -100,6 +127,36 @@ static void report_decisions(const struct restore_result *t, uint64_t undo_from_
                  "this backup; repeat them",
                  complete ? restore_describe_start(start, t->newest_started_ms, t->newest_made_at)
                           : restore_describe_start(start, t->about.started_ms, t->about.made_at));
+}
+
+/* Says what is missing, and what to do about it. */
+static void report_incomplete(const struct restore_result *t, const char *data)
+{
+    if (lacks_engine(t)) {
+        output_error(VERB, "incomplete: events that were delivered to the embedded engine are not "
+                           "in this backup. If you need them, restore another backup; `tallyman "
+                           "restore --list` shows what each lacks");
+    }
+    if (t->about.file_violations > 0) {
+        output_error(VERB, "incomplete: this backup lacks files that were damaged or missing; "
+                           "`tallyman verify` names them, and an older backup may have them");
+    }
+    if (!lacks_decisions(t)) {
+        return;
+    }
+    output_error(VERB, "incomplete: cannot carry forward from the newest backup: %s",
+                 t->unreviewed.text);
+    output_error(VERB, "keys that were revoked after this backup may work again, and data that "
+                       "was erased or deleted may be back");
+    if (t->unreviewed.code != ERR_CORRUPT && t->unreviewed.code != ERR_REFUSED) {
+        output_error(VERB,
+                     "if you can remove the cause or it was temporary, delete everything in %s "
+                     "and repeat this command",
+                     data);
+    }
+    output_error(VERB, "to use the directory as it is, repeat those revocations, erasures and "
+                       "deletions before clients can reach the server. The status lists this "
+                       "until you run `tallyman sinks resume --reviewed`");
 }
 
 static int run(const char *dir, const struct offsite_target *bucket, uint64_t number,
@@ -120,27 +177,12 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
         return backup_exit_code(r);
     }
     if (json) {
-        print_json(&result, data, how->verify);
+        print_json(&result, data, how->verify && !is_incomplete(&result));
     } else {
-        output_printf("restored %s%s: %llu files, %llu bytes, the backup of %s with %llu history "
-                      "events and %llu captured events\n",
-                      data, how->verify ? ", verified" : "", (unsigned long long)result.files,
-                      (unsigned long long)result.bytes, result.about.made_at,
-                      (unsigned long long)result.about.events,
-                      (unsigned long long)result.about.captured);
-        output_printf("deliveries are paused until you run: tallyman sinks resume --data %s\n",
-                      data);
+        print_lines(&result, data, how->verify);
     }
     report_events(&result.about);
     report_decisions(&result, how->undo_from_ms);
-    if (strcmp(result.about.engine, "left_out") == 0) {
-        output_error(VERB, "events that were delivered to the embedded engine are not in this "
-                           "backup");
-    }
-    if (result.about.file_violations > 0) {
-        output_error(VERB, "this backup lacks files that were damaged or missing; `tallyman "
-                           "verify` names them, and an older backup may have them");
-    }
     if (backup_exists(data, MEMBERSHIP_FILE, NULL) == 1) {
         output_error(VERB, "this is a backup of a cluster node, so the notes above apply only "
                            "after `tallyman cluster leave`. Otherwise it rejoins the cluster with "
@@ -153,8 +195,9 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
         output_error(VERB, "the list is incomplete: %s. Start the server and see `tallyman status`",
                      result.summary.error.text);
     }
+    report_incomplete(&result, data);
     summary_free(&result.summary);
-    return EXIT_DONE;
+    return is_incomplete(&result) ? EXIT_LEFT_OUT : EXIT_DONE;
 }
 
 int verb_restore(int argc, char **argv)
@@ -188,7 +231,10 @@ int verb_restore(int argc, char **argv)
             "settings that differ there, and the commands that resume everything.\n"
             "It leaves the disk reserve of a server that runs next to DIR or on TALLYMAN_DATA.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
-            "Exits with 3 if the backup is incomplete or was modified.\n",
+            "Exits with 3 if a file of the backup is missing or was modified.\n"
+            "Exits with 4 if DIR is usable but incomplete: the backup left out damaged files or\n"
+            "the engine's data, or later erasures, deletions and revocations could not be\n"
+            "carried forward.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};

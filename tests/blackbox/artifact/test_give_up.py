@@ -61,7 +61,8 @@ def test_bad_files_are_named_left_out_and_given_up(make_server, workdir):
     assert ["without damaged files" in line for line in listed.splitlines()] == [True, False]
     assert "captured" not in listed
     restored = tallyman("restore", str(place), "--data", str(workdir / "partial"), "--verify")
-    assert restored.returncode == 0 and "this backup lacks files" in restored.stderr
+    assert restored.returncode == 4 and "this backup lacks files" in restored.stderr
+    assert ", incomplete: " in restored.stdout and ", verified" not in restored.stdout
     assert (workdir / "partial/uploads" / good.id).read_bytes() == good.content
 
     assert "neither lost" in server.cli("park", "give-up", good.id, check=1).stderr
@@ -102,7 +103,7 @@ def test_a_short_partial_upload_and_a_damaged_index_stop_no_backup(make_server, 
     (server.data / "delivery.sqlite").write_bytes(b"damaged" * 1000)
     _, printed = backup(server, workdir / "backup", 4)
     assert partial.id in printed and "delivery.sqlite" in printed, printed
-    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "copy"), "--verify").returncode == 0
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "copy"), "--verify").returncode == 4
 
 
 @pytest.mark.integration

@@ -113,7 +113,9 @@ def test_an_engine_that_does_not_answer_is_left_out_loudly_and_copied_without_a_
     assert report["engine"] == "left_out" and "the engine's data is NOT in this backup" in words and "no server answers" not in words
     assert "Retry when the engine runs, or stop the server first. Remove engine/ only after a move" in words
     restored = tallyman("restore", str(place), "--data", str(workdir / "without"))
-    assert restored.returncode == 0 and "are not in this backup" in restored.stderr
+    assert restored.returncode == 4 and "embedded engine are not in this backup" in restored.stderr
+    assert ", incomplete: " in restored.stdout
+    assert "without the engine's data" in tallyman("restore", str(place), "--list").stdout
     assert server.stop() == 0
     report, words = backup(server, place)
     assert report["engine"] == "copied" and words == ""

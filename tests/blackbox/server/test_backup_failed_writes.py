@@ -127,13 +127,14 @@ def test_every_failed_write_fails_the_restore_which_can_be_repeated(large, make_
         shutil.rmtree(data)
         done = run_traced(workdir, words, fault)
         path = first_failed_write(workdir)
-        if done.returncode != 0:
+        if done.returncode not in (0, 4):
             assert done.returncode == 1 and (data / "restoring").exists(), (path, fault, done)
             assert message in done.stderr or "disk" in done.stderr, (path, fault, done)
             restore(place, data, "--number", "1")
         counts, revoked = contents(data)
         assert counts == complete, (path, fault, done)
-        if revoked != [int(key["id"])]:  # without a copy of the newest database, it goes on and says so
+        assert (revoked == [int(key["id"])]) == (done.returncode != 4), (path, fault, done)
+        if done.returncode == 4:  # without a copy of the newest database, it goes on and says so
             assert "newest-backup" in path and "cannot carry forward" in done.stderr, (path, fault, done)
             assert (data / "restore-unreviewed").exists()
     check_queue(make_server(name="restored", env=ENV), acked)

@@ -131,7 +131,7 @@ def test_damaged_and_missing_objects_are_reported_and_sent_again(server, remote,
 
     remote.bucket.put(remote.keys("backups/")[-1], b"damaged")
     assert "--replace" in remote.fails(server.data, code=3)
-    assert remote.restore("--number", 2)[1] == 1
+    assert remote.restore("--number", 2, code=4)[1] == 1
     assert remote.backup(server.data, "--replace")["number"] == 4
 
 
@@ -150,7 +150,7 @@ def test_only_the_directory_that_holds_the_latest_backup_continues(make_server, 
     remote.fails(second)
     assert "If this is the live server" in remote.fails(server.data)
     assert remote.backup(empty.data, "--replace")["number"] == 3
-    assert problems(empty) == set() and remote.restore("--number", 2)[1] == 1
+    assert problems(empty) == set() and remote.restore("--number", 2, code=4)[1] == 1
 
 
 def test_a_race_for_the_commit_has_one_winner(server, remote, minio):
@@ -313,7 +313,7 @@ def test_a_damaged_upload_is_named_by_every_run(make_server, remote, workdir):
     (server.data / "uploads" / id).unlink()
     for options in [], ["--verify-every", 0], *[[]] * 11:
         assert id in remote.fails(server.data, *options, code=4)
-    assert IMPAIRED < problems(server) and not (remote.restore()[0] / "uploads" / id).exists()
+    assert IMPAIRED < problems(server) and not (remote.restore(code=4)[0] / "uploads" / id).exists()
     assert (remote.restore("--number", 2)[0] / "uploads" / id).read_bytes() == b"content"
     server.cli("park", "give-up", id, check=0)
     assert not remote.backup(server.data)["full"] and not IMPAIRED & problems(server)
@@ -533,7 +533,7 @@ def test_the_last_backup_of_each_lost_file_is_retained(make_server, remote, work
         run(*command, code=4)
     assert "no backup 4" in run("restore", *place, "--number", 4, "--data", workdir / "none", code=1).stderr
     for n in (1, 2):
-        run("restore", *place, "--number", n + 1, "--data", workdir / f"r{n}")
+        run("restore", *place, "--number", n + 1, "--data", workdir / f"r{n}", code=4)
         shutil.copy(workdir / f"r{n}" / "uploads" / paths[n].name, paths[n])
     run(*command)
     if local:

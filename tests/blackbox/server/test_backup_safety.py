@@ -204,7 +204,7 @@ def test_verify_names_each_damaged_backup_and_changes_nothing(server, place, wor
 
     os.truncate(place / "backup.json", 200)
     assert "backup 2 of" in run("verify", "--backup", place, code=3).stdout
-    run("restore", place, "--number", 2, "--data", workdir / "restored", "--verify")
+    run("restore", place, "--number", 2, "--data", workdir / "restored", "--verify", code=4)
 
     assert "no backup.json" in run("verify", "--backup", workdir, code=1).stderr
     assert "no backup.json" in run("verify", "--backup", server.data, code=1).stderr

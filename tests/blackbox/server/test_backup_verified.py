@@ -54,7 +54,7 @@ def test_a_damaged_database_leads_to_the_verified_backup(server, remote, workdir
 
     restore = "restore", *remote.args(), "--verify", "--data"
     assert "with --number 1," in run(*restore, workdir / "damaged", code=3).stderr
-    warnings = run(*restore, workdir / "verified", "--number", 1).stderr
+    warnings = run(*restore, workdir / "verified", "--number", 1, code=4 if table == "page_groups" else 0).stderr
     assert ("cannot carry forward" in warnings) == (table == "page_groups")
 
 

@@ -403,7 +403,7 @@ def test_erased_payloads_and_a_newest_backup_that_cannot_be_read(make_server, mi
 
     remote.bucket.put(remote.keys("backups/")[-1], b"damaged")
     assert "backup 1 of" in run("restore", *remote.args(), "--list", code=3).stdout
-    restored = make_server(name=remote.restore("--number", 1)[0].name)
+    restored = make_server(name=remote.restore("--number", 1, code=4)[0].name)
     restored.cli("sinks", "resume", check=0)
     assert problems(restored) == {("restore_unreviewed", "")}
     restored.cli("backup", str(workdir / "next"), check=0)
@@ -443,7 +443,8 @@ def test_a_directory_keeps_the_last_backup_before_a_replacement(make_server, wor
     for flags in ["--replace"], [], []:
         empty.cli("backup", str(place), *flags, check=0)
     assert [line.split()[1] for line in tallyman("restore", str(place), "--list").stdout.splitlines()] == ["5", "2"]
-    assert "another instance" in run("restore", place, "--number", 2, "--data", workdir / "r", "--verify").stderr
+    notes = run("restore", place, "--number", 2, "--data", workdir / "r", "--verify", code=4).stderr
+    assert "another instance" in notes and "repeat this command" not in notes
 
 
 def set_start(remote, number, started_ms):

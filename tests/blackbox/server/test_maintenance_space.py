@@ -1,4 +1,5 @@
 """Other work on the data disk stops while capture still has space."""
+import json
 import os
 import random
 import shutil
@@ -113,6 +114,25 @@ def test_copies_and_uploads_stop_before_capture(start, small_disk, workdir, conf
     (site.disk / "filler").unlink()
     site.cli("artifact", id, "--wait", str(HANG_SECONDS))
     site.cli("backup", site.disk / "backup")
+
+
+def test_a_drill_of_an_older_backup_copies_the_newest_only_above_the_reserve(start, workdir):
+    site, place = start(), workdir / "backup"
+    site.cli("backup", place, "--keep", 2)
+    for _ in range(12):
+        site.client.capture_all([{"event": "e", "properties": {"p": os.urandom(50000).hex()}} for _ in range(10)])
+    site.cli("backup", place)
+    site.leave(MARGIN + 4 * MIB)
+
+    command = "restore", str(place), "--number", "1", "--data", str(site.disk / "drill"), "--verify", "--json"
+    drill = tallyman(*command)
+    assert drill.returncode == 4 and REFUSAL in drill.stderr and "repeat this command" in drill.stderr
+    site.assert_captures()
+
+    (site.disk / "filler").unlink()
+    shutil.rmtree(site.disk / "drill")
+    drill = tallyman(*command)
+    assert drill.returncode == 0 and json.loads(drill.stdout)["verified"]
 
 
 @pytest.mark.no_asan

@@ -14,14 +14,14 @@ from webhook_kit import Hook, receiver, start  # noqa: F401 (fixtures)
 pytestmark = pytest.mark.integration
 
 
-def restore(workdir, name, *args):
+def restore(workdir, name, *args, code=0):
     result = tallyman("restore", str(workdir / "backup"), "--data", str(workdir / name), *args)
-    assert result.returncode == 0 and "incomplete" not in result.stderr, result.stderr
+    assert result.returncode == code and "the list is incomplete" not in result.stderr, result.stderr
     return result.stdout
 
 
-def differences(workdir, name):
-    listed = json.loads(restore(workdir, name, "--number", "1", "--json"))["differences"]
+def differences(workdir, name, code=0):
+    listed = json.loads(restore(workdir, name, "--number", "1", "--json", code=code))["differences"]
     return listed and [(d["project"], d["setting"], d["restored"], d["newest"]) for d in listed]
 
 
@@ -83,8 +83,8 @@ def test_projects_and_settings_that_differ_are_named(server, workdir):
     assert "This is the newest backup." in restore(workdir, "newest")
 
     (workdir / "backup/tree-000002/tallyman.sqlite").write_bytes(b"damaged")
-    assert differences(workdir, "unknown") is None
-    assert "could not be compared" in restore(workdir, "unknown-text", "--number", "1")
+    assert differences(workdir, "unknown", code=4) is None
+    assert "could not be compared" in restore(workdir, "unknown-text", "--number", "1", code=4)
 
 
 @pytest.mark.no_asan

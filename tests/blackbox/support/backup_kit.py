@@ -41,9 +41,10 @@ class Remote:
     def fails(self, data, *args, code=1):
         return run("backup", *self.args(), "--data", data, *args, code=code).stderr
 
-    def restore(self, *args):
+    def restore(self, *args, code=0):
         data = self.workdir / f"restored-{next(self.restores)}"
-        report = json.loads(run("restore", *self.args(), "--data", data, "--verify", "--json", *args).stdout)
+        report = json.loads(run("restore", *self.args(), "--data", data, "--verify", "--json", *args, code=code).stdout)
+        assert (report["verified"], report["incomplete"]) == (code == 0, code == 4)
         return data, report["frontier_event_count"]
 
     def verify(self, *args, code=0):
