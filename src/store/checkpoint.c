@@ -34,6 +34,7 @@
 #define FILL_ROWS   20000u /* a step of filling; some 10 ms */
 #define AGAIN_MS    5u     /* readers kept a held pass from ending: so long until the next */
 #define FEW_FRAMES  512u   /* the loop can move so many itself in a few milliseconds */
+#define RECENT_NS   (2 * NS_PER_S) /* more than a tick of the store */
 
 struct checkpointer {
     struct sqlite3 *db;
@@ -54,6 +55,7 @@ struct checkpointer {
     uint64_t frames;      /* in the WAL, as of the last commit or pass */
     uint64_t moved;       /* of them, as of the last pass */
     uint64_t complete_at; /* frames when a pass last moved everything */
+    uint64_t passed_ns;   /* when the thread last ended a pass */
     int code;             /* of the last pass: 0, ERR_NO_SPACE, or the failure that stays */
     struct err why;
     struct receipt_filter *fill;
@@ -231,6 +233,7 @@ static void thread_pass(struct checkpointer *c)
     }
     mutex_lock(&c->lock);
     c->may_finish = c->code == 0;
+    c->passed_ns = os_clock_mono_ns();
     ended = !over_limit(c) || c->code != 0;
     c->want = false; /* another pass now would only stand in the way of a WAL that begins anew */
     if (!ended && !c->stop) {
@@ -301,6 +304,11 @@ void checkpoint_if_idle(struct checkpointer *c, bool empty)
     struct err e;
 
     mutex_lock(&c->lock);
+    if (c->threaded && c->frames > c->moved + FEW_FRAMES &&
+        os_clock_mono_ns() > c->passed_ns + RECENT_NS) {
+        c->want = true;
+        cond_signal(&c->work);
+    }
     bool idle = !c->want && !over_limit(c);
     mutex_unlock(&c->lock);
     if (idle && (empty ? checkpoint_empty(c, &e) : checkpoint_pass(c, &e)) < 0) {

@@ -29,8 +29,9 @@ int checkpoint_empty(struct checkpointer *c, struct err *e) MUST_CHECK;
 /* ---- loop thread ---- */
 /* After a commit: so many frames are in the WAL. Wakes the thread when a pass is due. */
 void checkpoint_committed(struct checkpointer *c, uint64_t frames);
-/* Runs a pass now, unless the thread has one to do; with `empty`, as checkpoint_empty. A failure
- * shows in checkpoint_state. */
+/* Runs a pass now, unless the thread has one to do; with `empty`, as checkpoint_empty. Many
+ * frames would hold up the loop, so the thread moves those first: call it again at each tick. A
+ * failure shows in checkpoint_state. */
 void checkpoint_if_idle(struct checkpointer *c, bool empty);
 /* Between transactions. Under steady traffic the thread's pass never reaches the end of the WAL,
  * which would then grow to its limit, where any reader holds up all commits. So if that pass left
