@@ -5,7 +5,6 @@
 scripts/bench lists the settings, and bench/README.md describes the method.
 """
 
-import concurrent.futures
 import contextlib
 import os
 import pathlib
@@ -91,16 +90,14 @@ class Site:
         batch = statistics.fmean(map(int, load.batch.split("-")))
         wait_for_idle_machine()
         commits, before = site.server.count_commits(), site.cpu_seconds()
-        with concurrent.futures.ThreadPoolExecutor(1) as pool:
-            steady = site.plan.kind == "volume" and load.rate != 0
-            writes = pool.submit(self.later_writes, load.rate, events * load.share) if steady else None
-            result = self.send(load, max(load.conns, int(events * load.share / batch)))
+        writes = self.write_operations()
+        result = self.send(load, max(load.conns, int(events * load.share / batch)))
         commits_per_s = (site.server.count_commits() - commits) * result["events_per_s"] / result["accepted"]
         site.server.wait_until_delivered(pause=0.1)
         site.server.wait_until("the installation is idle", self.is_idle, pause=0)
         costs = {f"{name}_us": (seconds - before[name]) * 1e6 / result["sent"]
                  for name, seconds in site.cpu_seconds().items()}
-        disk = {"writes_per_1000": writes.result()} if writes else {}
+        disk = {"writes_per_1000": (self.write_operations() - writes) * 1000 / result["sent"]} if writes else {}
         return {"accepted_per_s": result["events_per_s"], "wait_us": result["p50_us"], "p99_us": result["p99_us"],
                 "commits_per_s": commits_per_s, **costs, "total_us": sum(costs.values()), **disk}
 
@@ -108,16 +105,12 @@ class Site:
         """Grows the WAL and the caches."""
         if not SMOKE:
             self.installation.server.grow_wal(lambda: self.send(Load("5", 16), 400))
-        self.measure(Load("5", 256), min(EVENTS // 3, 10_000))
+        self.measure(Load("5", 256), EVENTS // 3)
 
-    def later_writes(self, rate: int, events: float) -> float:
-        """The volume's write operations for 1,000 events in the second half of a steady load. In about its first
-        40 seconds, a rested server inserts more often."""
-        volume = self.installation.data.parent
-        time.sleep(events / 2 / rate)
-        before = write_operations(volume)
-        time.sleep(events / 2 / rate)
-        return (write_operations(volume) - before) * 1000 / (events / 2)
+    def write_operations(self) -> int:
+        """0 unless the installation is on the cloud volume."""
+        site = self.installation
+        return write_operations(site.data.parent) if site.plan.kind == "volume" else 0
 
     def is_idle(self) -> bool:
         site = self.installation
