@@ -9,7 +9,7 @@ from session_checks import stored_events
 from test_session_table import Site, view
 from waiting import wait_for
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.costly]
 SAVES_STATE = b"INSERT INTO tallyman.sessions_v1 (project, is_state"
 
 
