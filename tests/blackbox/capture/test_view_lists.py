@@ -75,14 +75,16 @@ class Site(Client):
 
 
 def random_visits(seed, users, session_ids):
-    """Some cross the period's ends. Steps of the same time, repeated $pageleave events and long pauses are common."""
-    rng, events = random.Random(seed), []
+    """Some cross the period's ends. Long pauses are common, and $pageleave events that repeat or tie with a view."""
+    rng, events, last_view = random.Random(seed), [], None
     for user, visit in itertools.product(range(users), range(2)):
         second = rng.choice((-60, 86300)) if visit else rng.uniform(9000, 60000) // 1
         session, country, path = rng.choice(session_ids) and f"s{visit}", rng.choice(("DE", "FR")), "/"
         for _ in range(rng.randrange(1, 12)):
             second += rng.choice((0, 0.25, 3, 3, 20, 20, 70, 1000, 1900))
             name = rng.choice((VIEW, VIEW, VIEW, LEAVE, LEAVE, "signup"))
+            second += 0.125 if (name, second) == (VIEW, last_view) else 0
+            last_view = second if name == VIEW else last_view
             path = rng.choice(PATHS) if name == VIEW or rng.random() < 0.3 else path
             host = rng.choice(("a.example",) * 5 + ("b.example",) * 2 + ("localhost",))
             events.append(Event(second, name, path, f"user{user}", session, host, country))
@@ -105,7 +107,7 @@ class Model:
 
     def sessions(self):
         streams = collections.defaultdict(list)
-        for event in sorted(self.events, key=lambda event: (event.second, event.name == VIEW, self.page(event) or "")):
+        for event in sorted(self.events, key=lambda event: (event.second, event.name == VIEW)):
             streams[event.user, event.session].append(event)
         for (_, session_id), events in streams.items():
             kept = [event.second for event in events if self.is_kept(event)]
@@ -132,9 +134,6 @@ class Model:
             country = next((event.country for event in session if self.counts(event, {})), None)
             if filters.get("country", country) != country:
                 continue
-            # Of two views at one time and on one page, the one that counts is the later.
-            session.sort(key=lambda event: (event.second, event.name == VIEW, self.page(event) or "",
-                                            self.counts(event, filters)))
             for at, event in enumerate(session):
                 if self.counts(event, filters) and (lasted := self.seconds_on(event, session[at + 1:])) is not None:
                     times[self.page(event)].append(lasted)
