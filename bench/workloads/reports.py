@@ -20,7 +20,7 @@ from typing import Any
 
 from bench.peers.engine_server import Server, data_directory, serve
 from bench.peers.external_server import copy_data
-from bench.workloads import engines, live_site, queries, questions
+from bench.workloads import engines, live_site, queries, questions, report_lists
 
 BASELINE = os.environ.get("BASELINE", "")
 LAST_DAY = datetime.datetime.fromtimestamp(questions.END_SECONDS - 1, datetime.UTC).date()
@@ -227,6 +227,17 @@ def measure_live_site(build: pathlib.Path, source: pathlib.Path) -> None:
             print(f"{name:32}{ours:8.3f} /{theirs:7.3f} s: {engine_ratio(ours, theirs)}", flush=True)
 
 
+def measure_lists(build: pathlib.Path, source: pathlib.Path) -> None:
+    """Runs on a copy, because it adds events."""
+    with data_directory(build) as data:
+        copy_data(source, data)
+        with engines.both(build, data, *engines.LONG_LIMIT) as (external, embedded):
+            for engine, start in zip(ENGINES, (embedded, external)):
+                with start() as server:
+                    report_lists.add_live_visitors(build, server)
+                    report_lists.measure(engine, server, server.cpu_seconds, str(LAST_DAY - datetime.timedelta(29)))
+
+
 def measure_builds(build: pathlib.Path, data: pathlib.Path, baseline_data: pathlib.Path) -> None:
     flags = "--listen", "", "--slow-query-ms", "0", *engines.LONG_LIMIT  # no column appears on one side only
     with serve(build, data, *flags) as own, serve(build, baseline_data, *flags, program=BASELINE) as other:
@@ -260,6 +271,8 @@ def main(build: pathlib.Path) -> None:
             measure_engines(build, data)
             measure_live_site(build, data)
             print("all results are equal")
+        if "measure" in queries.STEPS or "lists" in queries.STEPS:
+            measure_lists(build, data)
     print(f"load average {os.getloadavg()[0]:.1f}")
 
 
