@@ -5,6 +5,7 @@ import pytest
 from both_engines import serving
 from mutation_client import Client
 
+pytestmark = pytest.mark.costly
 DAY = {"from": "2025-03-03", "to": "2025-03-03", "limit": 100}
 
 
