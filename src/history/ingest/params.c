@@ -274,6 +274,11 @@ int history_params_read(const struct history *h, struct http_request *req, struc
     if (p->follow && (p->filter.has_occurred_since || p->filter.has_occurred_until)) {
         return bad(e, "occurred_since and occurred_until cannot be combined with follow");
     }
+    /* Swapped bounds would look like a period in which nothing happened. */
+    if (p->filter.has_occurred_since && p->filter.has_occurred_until &&
+        instant_is_before(p->filter.occurred_until, p->filter.occurred_since)) {
+        return bad(e, "occurred_since is later than occurred_until");
+    }
     if (p->last != 0) {
         p->limit = p->last;
     }

@@ -114,10 +114,14 @@ def test_occurred_bounds_are_exact_for_every_time(make_server, sealed):
     bounds += [e["observed_at"] for e in events if "occurred_at" not in e]
     queries = [{name: bound} for bound in bounds for name in ("occurred_since", "occurred_until")]
     queries += [{"occurred_since": chance.choice(bounds), "occurred_until": chance.choice(bounds), "kind": "a"}
-                for _ in range(40)]
+                for _ in range(80)]
     for query in queries:
         since = nanoseconds(query["occurred_since"]) if "occurred_since" in query else -10**30
         until = nanoseconds(query["occurred_until"]) if "occurred_until" in query else 10**30
+        if since > until:
+            response = server.get("/v1/events?" + urllib.parse.urlencode(query))
+            assert response.status == 400 and "later than" in response.json["message"], query
+            continue
         expected = [e["event_id"] for e in events
                     if since <= occurred[e["event_id"]] < until and query.get("kind", e["kind"]) == e["kind"]]
         assert read_ids(server, {**query, "limit": 100}) == expected, query
@@ -136,6 +140,10 @@ def test_replay_finds_an_imported_record_by_its_own_dates(make_server):
     assert numbers("--record-key", "c1", "--last", "1", "--occurred-until", "2025-01-01") == [0]
     assert numbers("--occurred-since", "2025-01-01") == [1, 2]
     assert numbers("--until", "2025-01-01") == []
+    assert numbers("--occurred-since", "2024-03-09T09:00:00+01:00", "--occurred-until", "2024-03-09T08:00:00Z") == []
+    assert numbers("--since", "9000-01-01", "--until", "2025-01-01") == []
+    swapped = server.cli("replay", "--occurred-since", "2024-04-01", "--occurred-until", "2024-03-01", check=1)
+    assert "occurred_since is later than occurred_until" in swapped.stderr
     for name in "occurred_since", "occurred_until":
         for value in ("", "2024-03", "2023-02-29", "2024-03-01T00:00:60Z", "2024-03-01&follow=true",
                       f"2024-03-01&{name}=2024-03-01"):
