@@ -16,6 +16,7 @@ from waiting import HANG_SECONDS
 pytestmark = pytest.mark.no_engine
 FLAGS = ("--generation-bytes", "256KiB", "--no-deliver")
 NAME = "witness.example/w1"
+OTHER_SITES = {"/empty/add-checkpoint": "", "/page/add-checkpoint": "<html>Welcome</html>\n"}
 REQUEST = re.compile(r"old (0|[1-9]\d*)\n((?:.+\n){0,63})\n((.+)\n(\d+)\n(.+)\n)\n((?:— \S+ \S+\n)+)")
 
 
@@ -77,8 +78,12 @@ class Witness(http.server.HTTPServer):
 
 class AddCheckpoint(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
-        assert self.path == "/add-checkpoint"
-        status, body = self.server.add_checkpoint(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        request = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        if self.path in OTHER_SITES:
+            status, body = 200, OTHER_SITES[self.path]
+        else:
+            assert self.requestline.split()[1] == "/add-checkpoint"  # self.path hides a doubled slash
+            status, body = self.server.add_checkpoint(request)
         self.send_response(status)
         self.end_headers()
         self.wfile.write(body.encode())
@@ -99,9 +104,10 @@ def test_a_witness_cosigns_one_history_and_refuses_a_fork(witness, make_server, 
     script = re.search(r"```sh no-run\n(#!.*?)```", (ROOT / "docs/guides/witness.md").read_text(), re.S)[1]
     cosigned = workdir / "cosigned.txt"
 
-    def cosign(auditor, failure=None):
+    def cosign(auditor, failure=None, path=""):
         before = cosigned.exists() and cosigned.read_text()
-        command = ["sh", "-c", script, "cosign", auditor.server.data, f"http://127.0.0.1:{witness.server_port}"]
+        url = f"http://127.0.0.1:{witness.server_port}{path}"
+        command = ["sh", "-c", script, "cosign", auditor.server.data, url]
         result = subprocess.run(command, cwd=workdir, capture_output=True, text=True, timeout=HANG_SECONDS)
         if failure:
             assert result.returncode != 0 and failure in result.stderr
@@ -118,6 +124,9 @@ def test_a_witness_cosigns_one_history_and_refuses_a_fork(witness, make_server, 
     for step, more in enumerate([0, 5, 0, 3, 300]):
         fill(ours.server, more, f"step{step}-")
         cosign(ours)
+    cosign(ours, path="/")
+    for path in "/empty", "/page":
+        cosign(ours, "no cosignature", path)
     assert "extends" in ours.check(ours.server.cli("replay", "--proof", check=0).stdout, since=cosigned.read_text())
 
     ours.server.cli("backup", str(workdir / "backup"), check=0)
