@@ -151,9 +151,13 @@ int log_export_take(struct log_export *x, struct slice line, struct err *e)
         return open_proof(x, object, EXPORT_FIRST, x->result, e);
     }
     /* An event's first field in canonical order. This spares searching each event for a proof. */
-    if (!slice_starts(object, SLICE("{\"batch_id\":")) &&
-        log_export_has_proof(object, EXPORT_LAST)) {
+    bool is_event = slice_starts(object, SLICE("{\"batch_id\":"));
+    if (!is_event && log_export_has_proof(object, EXPORT_LAST)) {
         return take_last_proof(x, object, e);
+    }
+    if (!is_event && log_export_has_proof(object, EXPORT_FIRST)) {
+        return refuse(e, "another export begins here, and the one before it is incomplete; write "
+                         "each export to its own file");
     }
     return take_event(x, object, e);
 }

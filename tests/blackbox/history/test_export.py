@@ -119,6 +119,7 @@ def test_every_alteration_of_an_export_is_refused(auditor, make_server, workdir)
     assert "replay --proof" in edit(0)
     assert "no events" in edit(1, remove=9)
     assert "continues after" in edit(11, *lines)
+    assert ":5: another export begins here" in edit(4, *lines, remove=len(lines))
     assert "twice" in edit(4, lines[4].replace('"payload"', '"payload":1,"payload"'))
     edit(1, whole[5], remove=0)  # the true neighbours, which the proofs do not cover
     edit(10, whole[15], remove=0)
@@ -134,6 +135,13 @@ def test_every_alteration_of_an_export_is_refused(auditor, make_server, workdir)
             edit(at, json.dumps({**json.loads(lines[at]), field: proof}) + "\n")
     other = Auditor(make_server(*SMALL, name="other"), workdir)
     assert "not signed by the key" in refused(auditor, text, vkey=other.vkey)
+
+
+def test_an_integer_cannot_be_changed_to_one_with_the_same_double(auditor):
+    assert auditor.server.append(batch("b", event(payload={"account": 2**53}))).status == 200
+    text = export(auditor)
+    assert accepted(auditor, text) == (0, 0, 0)
+    assert "integer" in refused(auditor, text.replace(str(2**53), str(2**53 + 1)))
 
 
 def test_absent_payloads_are_counted(auditor):

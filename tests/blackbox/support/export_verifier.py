@@ -121,10 +121,16 @@ def unique_fields(pairs):
     return dict(pairs)
 
 
+def exact_integer(text):
+    require(len(text.lstrip("-")) < 16 or jcs_number(text) == text, "an integer that a double changes")
+    return int(text)
+
+
 def verify_export(text, vkey):
     """Returns the first and last indexes and the number of absent payloads, or raises Refused."""
     try:
-        lines = [json.loads(line, object_pairs_hook=unique_fields) for line in text.split("\n") if line.strip()]
+        lines = [json.loads(line, object_pairs_hook=unique_fields, parse_int=exact_integer)
+                 for line in text.split("\n") if line.strip()]
     except ValueError as error:
         raise Refused("invalid JSON") from error
     require(len(lines) >= 3, "no events")
