@@ -39,12 +39,17 @@ def pick(values: list[str], number: str) -> str:
     return f"{values}[1 + {number} % {len(values)}]"
 
 
+def varied_visitors(events: int) -> int:
+    return events // 5
+
+
 def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_order: bool = False,
-                  total: int = EVENTS, unread_properties: int = 0) -> None:
+                  total: int = EVENTS, unread_properties: int = 0, varied: bool = False) -> None:
     """A session has ten events, half a minute apart. A tenth of the visitors use two IDs.
 
     The property columns are given, because parsing the properties again would take most of the time. A table in UUID
-    order has none. It gets random UUIDs, so that its order is unrelated to time."""
+    order has none. It gets random UUIDs, so that its order is unrelated to time. A varied site has far more pages,
+    referrers and visitors."""
     campaign = "intHash32(session + 2) % 10 = 0"
     properties = {
         "$pathname": "path", "$current_url": "concat('https://shop.example', path)", "$host": "'shop.example'",
@@ -55,6 +60,12 @@ def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_or
         "$geoip_country_code": pick(["US", "US", "DE", "GB", "FR", "IN", "BR"], "intHash32(visitor)"),
         "$device_type": pick(["Desktop", "Mobile", "Mobile"], "visitor"),
         "$browser": pick(["Chrome", "Chrome", "Safari", "Firefox", "Edge"], "intHash32(visitor + 1)")}
+    visitors, pages, steps = total * 31 // 1000, 2000, 1000
+    if varied:
+        visitors, pages, steps = varied_visitors(total), 55_000, 10**6
+        properties["$referring_domain"] = (
+            "if(intHash32(session + 3) % 5 < 2, concat('site', toString(intHash32(session + 4) % 30000), '.example'), "
+            f"{properties['$referring_domain']})")
     texts = {key: f"""concat('"', {value}, '"')""" for key, value in properties.items()}
     members = ", ',', ".join(f"""'"{key}":', {texts[key]}""" for key in COLUMNS if key in texts)
     members += ", '" + "".join(f',"$other_{n}":"{n:025}"' for n in range(unread_properties)) + "'"
@@ -63,9 +74,9 @@ def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_or
     uuid = "sipHash128(number, 3)" if in_uuid_order else "bitShiftLeft(toUInt128(number), 64) + intHash64(number)"
     server.sql(f"""INSERT INTO tallyman.events_v2 ({", ".join([EVENT_COLUMNS, *given])})
         SETTINGS insert_allow_materialized_columns = 1
-        WITH intDiv(number, 10) AS session, intHash64(session) % {total * 31 // 1000} AS visitor,
+        WITH intDiv(number, 10) AS session, intHash64(session) % {visitors} AS visitor,
             intHash32(number) % 100 AS kind,
-            concat('/products/', toString(toUInt32(pow(2000, intHash64(number) % 1000 / 1000)))) AS path,
+            concat('/products/', toString(toUInt32(pow({pages}, intHash64(number) % {steps} / {steps})))) AS path,
             fromUnixTimestamp64Milli(toInt64(({end_s - SPAN_S - 400} + session * {SPAN_S * 10 / total}
                 + number % 10 * 30) * 1000 + kind * 7)) AS time
         SELECT 'bench', reinterpretAsUUID({uuid}), number + 1e12,

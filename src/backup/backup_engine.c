@@ -25,6 +25,7 @@
 #include "backup/backup.h"
 #include "backup/backup_cold.h"
 #include "base/ensure.h"
+#include "events/parts/parts.h"
 #include "events/schema/persons_schema.h"
 #include "net/net.h"
 #include "os/file.h"
@@ -101,6 +102,23 @@ static bool is_left_out(const struct folder *f, const char *name)
     return f->depth == 0 && (strcmp(name, "shadow") == 0 || strcmp(name, "tmp") == 0);
 }
 
+/* Whether this is the folder of the table of visits, which a restored server builds again. */
+static bool holds_visits(const struct folder *f)
+{
+    static const char *const names[] = {VISITS_TABLE, VISITS_STAGING};
+
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        struct part table;
+
+        if (parts_find_table(f->b->data, EVENTS_DATABASE, names[i], &table, &(struct err){0}) ==
+                0 &&
+            table.table_id[0] != '\0' && strstr(f->from, table.table_id) != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static int copy_folder(const struct folder *f);
 
 static int see_folder(const struct folder *f, const char *name, const char *from, const char *to)
@@ -112,6 +130,9 @@ static int see_folder(const struct folder *f, const char *name, const char *from
     below.store = f->store || (f->depth == 0 && strcmp(name, "store") == 0);
     if (f->kind == WALK_PLAIN && f->store && f->depth >= TABLE_DEPTH) {
         return 0; /* a part, perhaps one that is being written or removed */
+    }
+    if (f->store && f->depth == TABLE_DEPTH && holds_visits(f)) {
+        return 0;
     }
     return copy_folder(&below);
 }
@@ -161,7 +182,7 @@ static int copy_folder(const struct folder *f)
         return 0; /* an empty table has no parts to freeze */
     }
     if (r == -ENOENT && f->kind == WALK_PLAIN && f->store) {
-        return 0; /* the session table's repair has dropped its table */
+        return 0; /* a repair or a staging table has been dropped */
     }
     return r < 0 ? err_os(f->e, r, "list", full) : r > 0 ? here.code : 0;
 }

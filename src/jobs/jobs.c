@@ -5,6 +5,7 @@
 #include <sys/param.h>
 
 #include "api/checks/checks.h"
+#include "api/reports/traffic_visits.h"
 #include "base/ensure.h"
 #include "events/cleanup/cleanup.h"
 #include "events/cleanup/deleter.h"
@@ -37,6 +38,14 @@ static int check_databases(struct job *job, struct err *e)
     return 0;
 }
 
+static int keep_tables(struct job *job, struct err *e)
+{
+    int r = query_table_step(job, e);
+
+    visit_table_tend(job->clickhouse);
+    return r;
+}
+
 static const struct job_kind {
     const char *name; /* of the thread, and in the log; up to 15 bytes */
     job_step_fn *step;
@@ -49,7 +58,7 @@ static const struct job_kind {
     [JOB_SHARDS] =
         {"shards", shard_job_step, SHARDS, USE_WRITE, 10 * SECOND, AWAITED | JOB_URGENT},
     [JOB_QUERY_TABLE] =
-        {"query-table", query_table_step, CLICKHOUSE, USE_DELETE, 5 * SECOND,
+        {"query-table", keep_tables, CLICKHOUSE, USE_DELETE, 5 * SECOND,
          AWAITED | JOB_CONNECTED},
     [JOB_GUARD] =
         {"guard", guard_step, EMBEDDED, USE_WRITE, 2 * SECOND, AWAITED},
@@ -183,11 +192,12 @@ int jobs_start(const struct job_env *env, struct err *e)
     for (enum job_id id = 0; r == 0 && id < JOB_COUNT; id++) {
         r = holds[kinds[id].condition] ? start(id, e) : 0;
     }
-    return r;
+    return r != 0 ? r : visit_table_start(env, traffic_visits_rules, e);
 }
 
 void jobs_stop(void)
 {
+    visit_table_stop();
     for (int id = JOB_COUNT - 1; id >= 0; id--) {
         struct runner *runner = &runners[id];
 

@@ -12,6 +12,7 @@
 #include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/readers/readers.h"
 #include "events/schema/persons_schema.h"
+#include "events/table/visits/visit_table.h"
 #include "files/ingest/artifact.h"
 #include "files/package/deleted_project.h"
 #include "jobs/jobs.h"
@@ -165,11 +166,12 @@ static int delete_rows(struct task *t, const struct buf *condition, struct err *
         reader_drop(t->env->readers, t->job->db, d->name, worker_cancel(t->job->worker), e) != 0) {
         return e->code;
     }
-    return deleter_run(
+    int r = deleter_run(
         t->job,
         &(struct deletion){
             {REMOVAL_PROJECT, d->project}, project_tables, condition, .needs_processes = true},
         e);
+    return r != 0 ? r : visit_table_drop_project(t->job->clickhouse, d->name, e);
 }
 
 static int clear_clickhouse(struct task *t, struct err *e)

@@ -39,16 +39,18 @@ struct query_report {
     struct slice on_events;                 /* empty: on_parts, with each event as a part */
     struct slice on_parts;                  /* empty if the session table cannot serve */
     struct slice variants[REPORT_VARIANTS]; /* optional: faster forms of on_parts, by those flags */
-    struct slice columns;                   /* a text that names the part columns that it reads */
-    struct slice matches;                   /* as in struct session_period */
-    int64_t since_s, until_s;               /* they enclose the times that it reads */
-    unsigned cost;                          /* of reading an event, in those of a trend */
+    struct slice on_visits; /* optional: an approximate form, for rows with visit_rules */
+    uint64_t visit_rules;
+    struct slice columns;     /* a text that names the part columns that it reads */
+    struct slice matches;     /* as in struct session_period */
+    int64_t since_s, until_s; /* they enclose the times that it reads */
+    unsigned cost;            /* of reading an event, in those of a trend */
     char zone[PROJECT_ZONE_MAX + 1];
     bool exact;
     bool joins_parts; /* on_events reads `parts` too */
 };
 
-enum report_source { FROM_EVENTS, FROM_PARTS };
+enum report_source { FROM_EVENTS, FROM_PARTS, FROM_VISITS };
 
 /* How a report is run. Once it has ended, this is the plan that gave its result. */
 struct report_plan {

@@ -1,7 +1,9 @@
 /* How a report runs: first_plan chooses a source and a sample, and next_plan what to try after a
  * failure. The statement on the events gives the same result as that on the session table, and is
- * run after any failure but a limit. */
+ * run after any failure but a limit. That on the table of visits is approximate, and any failure
+ * there leads to the exact report. */
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "api/query/api_query.h"
 #include "base/log.h"
@@ -10,6 +12,7 @@
 #include "events/schema/derived.h"
 #include "events/schema/property_schema.h"
 #include "events/table/sessions/session_table.h"
+#include "events/table/visits/visit_table.h"
 #include "os/os.h"
 #include "os/tzdata.h"
 
@@ -21,6 +24,11 @@
 #define RETRY_SHARE       8u      /* times smaller, if the limit is met after all */
 #define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
 #define SHARE_MAX         4096u
+
+/* The same for the table of visits, in rows. */
+#define VISITS_MAX         1200000u
+#define SAMPLED_VISITS_MAX 400000u
+#define VISIT_RUNS_MAX     3u
 
 #define MAY_BE_SAMPLED \
     "(sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}"
@@ -149,9 +157,11 @@ static enum report_source choose_source(const struct query_report *report, bool 
 struct sources {
     struct buf matches; /* parts.period points to it */
     struct session_source parts;
+    struct visit_source visits;
+    unsigned visit_runs;
 };
 
-static struct report_plan first_plan(const struct manage_query *q, struct sources *sources)
+static struct report_plan exact_plan(const struct manage_query *q, struct sources *sources)
 {
     const struct query_report *report = q->report;
     struct session_source *parts = &sources->parts;
@@ -175,11 +185,55 @@ static struct report_plan first_plan(const struct manage_query *q, struct source
                                 .on_shards = spans_shards(q->m->clickhouse)};
 }
 
+static struct visit_period visit_period_of(const struct manage_query *q)
+{
+    return (struct visit_period){q->project, q->report->visit_rules, q->report->since_s,
+                                 q->report->until_s};
+}
+
+static struct report_plan first_plan(const struct manage_query *q, struct sources *sources)
+{
+    const struct visit_period period = visit_period_of(q);
+    unsigned share = 1;
+
+    if (q->report->on_visits.len == 0 || sources->visit_runs++ == VISIT_RUNS_MAX ||
+        !visit_table_read(&period, &sources->visits)) {
+        return exact_plan(q, sources);
+    }
+    while (sources->visits.rows > VISITS_MAX && share < SHARE_MAX &&
+           sources->visits.rows / share > SAMPLED_VISITS_MAX) {
+        share *= 2;
+    }
+    return (struct report_plan){.source = FROM_VISITS,
+                                .share = share,
+                                .as_of_ms = sources->visits.as_of_ms,
+                                .uses_system_zone = system_has_newer_zone(q),
+                                .is_small = true};
+}
+
+static void run_on_visits(struct manage_query *q, const struct visit_source *visits)
+{
+    const struct report_plan *plan = q->plan;
+
+    buf_free(&q->sql);
+    buf_printf(&q->sql,
+               "WITH %u AS share, %d AS least_level, toDate(%lld) AS first_stored, "
+               "toDate(%lld) AS last_stored, '%s%s' AS zone,\n",
+               plan->share, __builtin_ctz(plan->share), (long long)visits->first_day,
+               (long long)visits->last_day, plan->uses_system_zone ? "file:" : "", q->report->zone);
+    buf_put_slice(&q->sql, q->report->period);
+    buf_put_slice(&q->sql, q->report->on_visits);
+    manage_query_execute(q);
+    q->engine_ms = 0; /* it asks for no property columns */
+}
+
 static void run_plan(struct manage_query *q, const struct sources *sources)
 {
     struct buf sql = {0};
 
-    if (q->plan->source == FROM_PARTS) {
+    if (q->plan->source == FROM_VISITS) {
+        run_on_visits(q, &sources->visits);
+    } else if (q->plan->source == FROM_PARTS) {
         query_report_put(&sql, q->report, q->plan, &sources->parts);
         manage_query_run_on_parts(q, &sql);
     } else {
@@ -187,6 +241,32 @@ static void run_plan(struct manage_query *q, const struct sources *sources)
         query_report_put(&q->sql, q->report, q->plan, NULL);
         manage_query_execute(q);
     }
+}
+
+/* The result's first row has the count and the checksum of the rows that the statement found. */
+static enum visit_verdict judge_visits(const struct manage_query *q,
+                                       const struct visit_source *visits)
+{
+    const struct visit_period period = visit_period_of(q);
+    struct slice data = SLICE("[]"), row;
+    char found[48] = "", *rest;
+
+    if (q->code != 0) {
+        /* A reader of an earlier release has no right to the table. */
+        if (q->damaged || (q->code == ERR_INVALID_QUERY && q->clickhouse != CODE_ACCESS_DENIED)) {
+            log_line(LOG_INFO, "query", "a report failed on the table of visits with code %d",
+                     q->clickhouse);
+            visit_table_doubt(q->project, q->damaged || q->clickhouse == CODE_UNKNOWN_TABLE);
+        }
+        return VISITS_LOST;
+    }
+    (void)json_member(buf_slice(&q->body), SLICE("data"), &data);
+    struct json_iter rows = json_iter_array(data);
+    if (json_next_element(&rows, &row)) {
+        (void)json_member_text(row, SLICE("value"), found, sizeof found);
+    }
+    uint64_t count = strtoull(found, &rest, 10);
+    return visit_table_check(&period, visits, count, strtoull(rest, NULL, 10));
 }
 
 /* After a run on the parts: tries them without the view, then as they are now, then the events. */
@@ -216,6 +296,14 @@ static bool next_plan(struct manage_query *q, struct sources *sources)
 {
     struct report_plan *plan = q->plan;
 
+    if (plan->source == FROM_VISITS) {
+        enum visit_verdict verdict = judge_visits(q, &sources->visits);
+
+        if (verdict != VISITS_HELD) {
+            *plan = verdict == VISITS_CHANGED ? first_plan(q, sources) : exact_plan(q, sources);
+        }
+        return verdict != VISITS_HELD;
+    }
     if (plan->source == FROM_PARTS && next_source(q, &sources->parts)) {
         return true;
     }

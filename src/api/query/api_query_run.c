@@ -214,7 +214,9 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
     number = number != 0 ? number : number_in(text);
     q->clickhouse = number;
     if (guard_is_damage(number, text)) { /* the message may quote the damaged bytes */
-        guard_suspect();
+        if (q->plan == NULL || q->plan->source != FROM_VISITS) { /* the guard does not keep those */
+            guard_suspect();
+        }
         q->damaged = true;
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE,
                           "the query failed because stored data is damaged or unreadable; see "

@@ -182,10 +182,9 @@ static void put_period(struct call *call, int64_t days, bool is_month, int64_t u
     buf_put_char(&call->scratch, '\n');
 }
 
-static int put_selection(struct call *call, struct err *e)
+static int put_selection(struct call *call, const struct input *tests, struct err *e)
 {
     struct analysis *a = call->state;
-    const struct input *tests = call_input(call, "person_filters");
     const char *stored = call_project(call)->exclude;
     struct slice rules = slice_cstr(stored != NULL ? stored : "{}");
     struct buf excluded[EXCLUSION_COUNT] = {{0}}, profile = {0};
@@ -217,6 +216,30 @@ static int put_selection(struct call *call, struct err *e)
     call->scratch.failed |= profile.failed;
     buf_free(&profile);
     return r;
+}
+
+/* Completes the report's `period` in call->scratch, and writes what it keeps of the parts. */
+static int select_events(struct call *call, const struct input *person_filters, struct err *e)
+{
+    struct analysis *a = call->state;
+    int r = put_selection(call, person_filters, e);
+
+    r = r != 0 ? r : analysis_put_page_groups(call, &call->scratch, e);
+    r = r != 0 ? r : keep(call, &a->report.period, e);
+    if (r == 0 && (a->excludes[EXCLUDED_HOSTS] || a->excludes[EXCLUDED_PATHS])) {
+        const char *stored =
+            a->excludes[EXCLUDED_PATHS] ? "{{parts without paths}}" : "{{whole parts}}";
+
+        r = analysis_write(call, NULL, stored, NULL, &a->report.kept_parts, e);
+        r = r != 0 ? r
+                   : analysis_write(call, NULL, "{{whole parts}}", NULL, &a->report.kept_events, e);
+    }
+    return r;
+}
+
+int analysis_read_exclusions(struct call *call, struct err *e)
+{
+    return select_events(call, &(struct input){0}, e);
 }
 
 int analysis_refuse_viewer(const struct call *call, const char *what, struct err *e)
@@ -273,18 +296,7 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
         .exact = call_input(call, "exact")->number != 0};
     (void)snprintf(a->report.zone, sizeof a->report.zone, "%s", zone_of(call).ptr);
     put_period(call, days, is_month, unit);
-    r = put_selection(call, e);
-    r = r != 0 ? r : analysis_put_page_groups(call, &call->scratch, e);
-    r = r != 0 ? r : keep(call, &a->report.period, e);
-    if (r == 0 && (a->excludes[EXCLUDED_HOSTS] || a->excludes[EXCLUDED_PATHS])) {
-        const char *stored =
-            a->excludes[EXCLUDED_PATHS] ? "{{parts without paths}}" : "{{whole parts}}";
-
-        r = analysis_write(call, NULL, stored, NULL, &a->report.kept_parts, e);
-        r = r != 0 ? r
-                   : analysis_write(call, NULL, "{{whole parts}}", NULL, &a->report.kept_events, e);
-    }
-    return r;
+    return select_events(call, call_input(call, "person_filters"), e);
 }
 
 int analysis_write(struct call *call, const char *file, const char *sql,
@@ -353,7 +365,10 @@ void analysis_put_statement(struct call *call)
     char share[32];
 
     if (!caller_is_viewer(call->caller)) { /* it has the exclusions' profile values */
-        query_report_put(&sql, &a->report, &a->plan, NULL);
+        struct report_plan plan = a->plan;
+
+        plan.share = plan.source == FROM_VISITS ? 1 : plan.share;
+        query_report_put(&sql, &a->report, &plan, NULL);
     }
     call->out->failed |= sql.failed;
     jw_text(call->out, "sql", buf_slice(&sql));

@@ -63,6 +63,9 @@ int analysis_check_zone(struct slice name, struct err *e) MUST_CHECK; /* only it
  * `periods` times as many days. Also reads person_filters and the project's exclusions. */
 int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods,
                    struct err *e) MUST_CHECK;
+/* That last step alone, for a call without a request. `period` then has only what the exclusions
+ * and page groups define. */
+int analysis_read_exclusions(struct call *call, struct err *e) MUST_CHECK;
 /* Sets *out to `sql`, expanded from `file`, analysis.sql and derived.sql. */
 int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e) MUST_CHECK;

@@ -2,6 +2,7 @@
 #include "api/reports/traffic.h"
 
 #include "api/reports/traffic_views.h"
+#include "api/reports/traffic_visits.h"
 #include "events/schema/derived.h"
 
 SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
@@ -291,6 +292,7 @@ static int query_traffic(struct call *call, struct err *e)
         r = write_statement(call, &c, variant, e);
     }
     traffic_free_conditions(&c);
+    r = r != 0 ? r : traffic_visits_write(call, e);
     return r != 0 ? r : analysis_run(call, e);
 }
 

@@ -11,6 +11,7 @@
 #include "events/parts/parts.h"
 #include "events/schema/persons_schema.h"
 #include "events/table/sessions/session_table.h"
+#include "events/table/visits/visit_table.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/tree.h"
@@ -90,6 +91,7 @@ int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct us
                     e);
     condition.len = project_only;
     r = r != 0 ? r : session_table_repair(job, &condition, false, e);
+    r = r != 0 ? r : visit_table_purge(job, x->project_name, e);
     buf_free(&condition);
     FOR_EACH_SHARD (job->clickhouse, r == 0) {
         r = merge(job->clickhouse, PERSONS_TABLE, e);

@@ -9,6 +9,7 @@
 #include "events/clickhouse/reconcile_request.h"
 #include "events/schema/events_schema.h"
 #include "events/table/sessions/session_table.h"
+#include "events/table/visits/visit_table.h"
 #include "os/os.h"
 #include "store/projects/control.h"
 #include "store/projects/event_retention.h"
@@ -63,6 +64,9 @@ static int delete_expired(struct job *job, struct expiry *x, struct err *e)
                             {.reason = REMOVAL_RETENTION}, tables, &condition, .recurring = true},
                         e);
         r = r != 0 ? r : session_table_repair(job, &expired, true, e);
+        if (r == 0) {
+            visit_table_invalidate(SLICE(""));
+        }
         struct err cause = {0};
         int removed = r != 0 ? 0 : empty_parts_remove(job, &cause);
         r = r != 0 ? r : worker_commit(job->worker, finish_job, &condition, e);

@@ -226,6 +226,7 @@ static int find_tables(struct engine *engine, struct err *e)
     int r = boot_statement(engine,
                            "SELECT data_paths[1] FROM system.tables WHERE database = "
                            "'" EVENTS_DATABASE "' AND name NOT LIKE '" SESSIONS_TABLE
+                           "%' AND name NOT LIKE '" VISITS_TABLE
                            "%' AND engine LIKE '%MergeTree' ORDER BY name",
                            &dirs, e);
 
@@ -307,6 +308,7 @@ static const struct {
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSONS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." SESSIONS_TABLE, NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." VISITS_TABLE, NULL},
     {"SELECT * FROM merge('" EVENTS_DATABASE "', '.*') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeIndex('" EVENTS_DATABASE "', '" EVENTS_TABLE "') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeProjection('" EVENTS_DATABASE "', '" EVENTS_TABLE "', 'x') LIMIT 1",

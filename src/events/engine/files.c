@@ -84,7 +84,8 @@ static const char config_xml[] =
     "<profile>default</profile><quota>default</quota>"
 
 /* The tables that views read. Each has a column `project`. */
-#define VIEWER_TABLES(X) X(EVENTS_TABLE) X(SESSIONS_TABLE) X(PERSONS_TABLE) X(PERSON_IDS_TABLE)
+#define VIEWER_TABLES(X) \
+    X(EVENTS_TABLE) X(SESSIONS_TABLE) X(VISITS_TABLE) X(PERSONS_TABLE) X(PERSON_IDS_TABLE)
 
 #define GRANT(table)   "<query>GRANT SELECT ON " EVENTS_DATABASE "." table "</query>"
 #define FILTER(table)  "<" table "><filter>project = getSetting('log_comment')</filter></" table ">"
@@ -103,6 +104,7 @@ static const char config_xml[] =
     GRANT_REWRITTEN("events")        \
     GRANT_REWRITTEN("person_events") \
     GRANT_REWRITTEN(TIMELINE_NAME)   \
+    GRANT_REWRITTEN(VISITS_VIEW)     \
     GRANT_REWRITTEN(SESSION_PARTS_VIEW) GRANT_REWRITTEN(EVENT_PARTS_VIEW)
 
 static const char users_xml[] =

@@ -20,6 +20,7 @@
 #include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
 #include "events/table/removal.h"
+#include "events/table/visits/visit_table.h"
 #include "os/os.h"
 #include "store/queue/delivered.h"
 #include "store/sql.h"
@@ -309,6 +310,7 @@ static struct sink_result insert_once(struct batch *b)
             (void)script_insert(s, buf_slice(&b->shard[i].rows), b->shard[i].count, true);
         }
     }
+    visit_table_invalidate(b->project);
     return s->result;
 }
 

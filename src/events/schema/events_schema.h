@@ -70,6 +70,8 @@
 #define EVENTS_DATABASE "tallyman"
 #define EVENTS_TABLE    "events_v2"
 #define SESSIONS_TABLE  "sessions_v1"
+#define VISITS_TABLE    "visits_v1"
+#define VISITS_STAGING  "visits_v1_staging"
 #define TABLE_NAME      EVENTS_DATABASE "." EVENTS_TABLE
 
 /* During a migration: the table that will replace events_v2, and afterwards the replaced one. */

@@ -8,6 +8,7 @@ from sample_visits import Sample
 from session_checks import LISTS, STORED
 
 PERIOD = {"from": "2025-03-24", "to": "2025-04-08", "timezone": "Europe/Berlin"}
+pytestmark = pytest.mark.costly
 
 
 @pytest.fixture(scope="module", params=[*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])

@@ -29,6 +29,7 @@ const struct reader_table reader_tables[] = {
     /* never `original` */
     {EVENTS_TABLE, "(" RAW_EVENTS_VIEW_COLUMNS PLAIN_PROPERTIES ", is_deleted)"},
     {SESSIONS_TABLE, ""}, /* SESSIONS_BIT */
+    {VISITS_TABLE, ""},   /* VISITS_BIT */
     PERSON_TABLES(WHOLE_TABLE){0}};
 
 /* A policy limits these to the views, because the tables' sizes count other projects' rows. */

@@ -37,8 +37,9 @@ extern const struct reader_table {
     const char *name;
     const char *columns; /* those granted, in parentheses; "": all */
 } reader_tables[];
-/* Of a set of those tables. Readers of earlier releases have no grant on this one. */
+/* Of a set of those tables. Readers of earlier releases have no grant on these. */
 #define SESSIONS_BIT (1u << 2)
+#define VISITS_BIT   (1u << 3)
 
 /* Derives the name and the password, so neither is stored. False if out of memory. */
 bool reader_account_derive(struct reader_account *out, struct slice secret, const char *database,

@@ -158,15 +158,20 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
 int reader_check_rows(struct clickhouse *reader, const char *project, uint8_t *tables,
                       unsigned shard, const atomic_bool *cancel, struct err *e)
 {
+    /* In this order, a table is left out only if the reader cannot read it. */
+    static const unsigned optional[] = {VISITS_BIT, SESSIONS_BIT, VISITS_BIT | SESSIONS_BIT};
+    const unsigned all = *tables;
     struct buf output = {0};
     struct sink_result result;
     int r = 0;
 
-    find_faults(reader, project, *tables, shard, cancel, &output, &result);
-    if ((*tables & SESSIONS_BIT) != 0 &&
-        (result.code == CODE_ACCESS_DENIED || result.code == CODE_UNKNOWN_TABLE)) {
-        *tables &= (uint8_t)~SESSIONS_BIT;
-        find_faults(reader, project, *tables, shard, cancel, &output, &result);
+    find_faults(reader, project, all, shard, cancel, &output, &result);
+    for (size_t i = 0; i < sizeof optional / sizeof *optional; i++) {
+        if ((all & optional[i]) == optional[i] &&
+            (result.code == CODE_ACCESS_DENIED || result.code == CODE_UNKNOWN_TABLE)) {
+            *tables = (uint8_t)(all & ~optional[i]);
+            find_faults(reader, project, *tables, shard, cancel, &output, &result);
+        }
     }
     if (result.verdict != SINK_DELIVERED) {
         r = inconclusive(&result, e);

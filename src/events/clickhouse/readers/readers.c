@@ -41,7 +41,8 @@ struct setup {
     struct reader_account account;
     struct reader_state state;
     struct script writer;
-    bool reads_sessions; /* that table may have been created since the tables were listed */
+    bool reads_sessions,
+        reads_visits; /* that table may have been created since the tables were listed */
 };
 
 static int store_secret(void *ctx, struct store *s, struct err *e)
@@ -308,6 +309,7 @@ static void *test_shard(void *ctx)
     int r = clickhouse_new(&options, &t->reader, &t->e);
 
     *tables |= s->reads_sessions ? SESSIONS_BIT : 0;
+    *tables |= s->reads_visits ? VISITS_BIT : 0;
     r = r != 0 ? r
                : reader_check_rows(t->reader, s->account.project, tables, t->shard->shard,
                                    s->cancel, &t->e);
@@ -407,6 +409,7 @@ int reader_open(struct readers *all, const char *project, struct slice sql,
         return r;
     }
     s.reads_sessions = text_has(sql, SESSION_PARTS_VIEW);
+    s.reads_visits = text_has(sql, VISITS_VIEW);
     s.db = store_reader_db(store);
     r = load_account(&s, project, e);
     r = r != 0 ? r : find_project(&s, &id, e);

@@ -32,5 +32,8 @@ atomic_uint *session_repairs(struct query_table *t, const char *project);
 /* Expands `sql` with the plan's values and `more`, which may be NULL. */
 void session_plan_put(struct buf *out, const struct session_plan *plan, const char *sql,
                       const struct sql_value *more);
+/* The same with another file and its values, which come before those of session_table.sql. */
+void session_plan_put_in(struct buf *out, const struct session_plan *plan, const char *sql,
+                         const struct sql_value *more, struct sql_scope inner);
 
 #endif

@@ -75,8 +75,8 @@ void session_plan_put_starts(struct buf *out, const struct session_plan *plan)
     }
 }
 
-void session_plan_put(struct buf *out, const struct session_plan *plan, const char *sql,
-                      const struct sql_value *more)
+void session_plan_put_in(struct buf *out, const struct session_plan *plan, const char *sql,
+                         const struct sql_value *more, struct sql_scope inner)
 {
     struct buf ranges = {0};
     const struct sql_scope own = {
@@ -92,8 +92,15 @@ void session_plan_put(struct buf *out, const struct session_plan *plan, const ch
         &derived_from_columns};
 
     put_stale_ranges(&ranges, plan);
-    sql_expand(out, sql, &(struct sql_scope){NULL, more, &own});
+    inner.outer = &own;
+    sql_expand(out, sql, &(struct sql_scope){NULL, more, &inner});
     buf_free(&ranges);
+}
+
+void session_plan_put(struct buf *out, const struct session_plan *plan, const char *sql,
+                      const struct sql_value *more)
+{
+    session_plan_put_in(out, plan, sql, more, (struct sql_scope){0});
 }
 
 static bool send_for_period(struct script *s, const struct session_plan *plan, const char *sql,

@@ -1,0 +1,209 @@
+/* The table serves only the lists and filters that are named here. traffic_visits.sql has the
+ * statement. */
+#include "api/reports/traffic_visits.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "api/reports/traffic.h"
+#include "events/schema/derived.h"
+
+SQL_FILE(traffic_visits_sql, "src/api/reports/traffic_visits.sql");
+
+static const struct served_list {
+    const char *name, *filter; /* the filter is NULL if the table cannot apply it */
+    const char *select, *item;
+} served_lists[] = {{"pages", "page", "{{list of views}}", "page_group(page)"},
+                    {"referrers", "referrer", "{{list of origins}}", "referrer"},
+                    {"sources", "source", "{{list of origins}}", "utm_source"},
+                    {"mediums", "medium", "{{list of origins}}", "utm_medium"},
+                    {"campaigns", "campaign", "{{list of origins}}", "utm_campaign"},
+                    {"countries", "country", "{{list of origins}}", "country"},
+                    {"devices", "device", "{{list of origins}}", "device_type"},
+                    {"browsers", "browser", "{{list of origins}}", "browser"},
+                    {"events", NULL, "{{list of events}}", "name"},
+                    {"operating_systems", "os", "{{list of origins}}", "os"},
+                    {"channels", "channel", "{{list of origins}}", "channel"},
+                    {"hosts", "host", "{{list of views}}", "site"},
+                    {"entry_pages", "entry_page", "{{list of ends}}", "page_group(entry_path)"},
+                    {"exit_pages", "exit_page", "{{list of ends}}", "page_group(exit_path)"},
+                    {0}};
+
+/* ---- what a project's rows depend on ---- */
+
+static void add_text(struct sha256 *hash, const char *text)
+{
+    text = text != NULL ? text : "";
+    sha256_add(hash, text, strlen(text) + 1);
+}
+
+/* It has 62 bits and is never 0. An excluded path can be the name of a page group. */
+static uint64_t hash_rules(const struct project *project, const struct analysis *a)
+{
+    uint8_t digest[SHA256_LEN];
+    struct sha256 hash;
+    uint64_t number;
+
+    sha256_start(&hash);
+    sha256_add(&hash, &project->id, sizeof project->id);
+    add_text(&hash, project->time_zone);
+    add_text(&hash, project->exclude);
+    add_text(&hash, a->excludes[EXCLUDED_PATHS] ? project->page_groups : NULL);
+    sha256_end(&hash, digest);
+    memcpy(&number, digest, sizeof number);
+    return number >> 2 | 1;
+}
+
+static const char *zone_of_days(const struct project *project)
+{
+    return project->time_zone[0] != '\0' ? project->time_zone : "UTC";
+}
+
+bool traffic_visits_rules(struct store *store, const char *name, struct visit_rules *out)
+{
+    struct control *control = store_control(store);
+    struct manage *m = calloc(1, sizeof *m);
+    struct arena arena = {0};
+    struct analysis a = {0};
+    struct err e = {0};
+
+    if (m == NULL) {
+        return false;
+    }
+    m->store = store;
+    control_lock(control);
+    const struct project *project = control_project(control, slice_cstr(name));
+    struct call call = {.m = m, .arena = &arena, .state = &a, .project = project ? project->id : 0};
+    if (project != NULL && analysis_check_zone(slice_cstr(zone_of_days(project)), &e) == 0 &&
+        analysis_read_exclusions(&call, &e) == 0 && !a.tests_profiles) {
+        out->hash = hash_rules(project, &a);
+        (void)snprintf(out->zone, sizeof out->zone, "%s", zone_of_days(project));
+    }
+    control_unlock(control);
+    buf_put_slice(&out->parts, a.report.period);
+    buf_put_slice(&out->parts, a.report.kept_parts.len != 0
+                                   ? a.report.kept_parts
+                                   : SLICE("parts AS (SELECT * FROM all_parts),"));
+    buf_free(&call.scratch);
+    arena_free(&arena);
+    free(m);
+    return e.code != ERR_NO_MEMORY && !out->parts.failed;
+}
+
+/* ---- the statement ---- */
+
+static bool serves_filter(struct slice name)
+{
+    for (const struct served_list *l = served_lists; l->name != NULL; l++) {
+        if (l->filter != NULL && json_string_is(name, slice_cstr(l->filter))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool serves_list(const char *name)
+{
+    for (const struct served_list *l = served_lists; l->name != NULL; l++) {
+        if (strcmp(l->name, name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool serves(const struct call *call)
+{
+    const struct analysis *a = call->state;
+    const struct input *filters = call_input(call, "filters");
+    struct json_iter members = json_iter_object(filters->given ? filters->text : SLICE("{}"));
+    bool served = call_input(call, "approximate")->number != 0 && !a->report.exact &&
+                  !a->tests_profiles && call_input(call, "interval")->number != INTERVAL_HOUR;
+
+    for (struct slice name, test; served && json_next_member(&members, &name, &test);) {
+        served = serves_filter(name);
+    }
+    for (const struct field *f = call->op->output; served && f->name != NULL; f++) {
+        served = f->type != FIELD_OBJECTS || !traffic_wants(call, f->name) || serves_list(f->name);
+    }
+    return served;
+}
+
+static const char *passing_views(const struct conditions *c)
+{
+    bool by_page = c->on[ON_PAGE].len != 0, by_host = c->on[ON_HOST].len != 0;
+
+    if (by_page && by_host) {
+        return "{{views by page and host}}";
+    }
+    if (by_page) {
+        return "{{views by page}}";
+    }
+    return by_host ? "{{views by host}}" : "views";
+}
+
+static const struct buf *if_given(const struct conditions *c, enum condition which)
+{
+    return c->on[which].len != 0 ? &c->on[which] : NULL;
+}
+
+static void put_statement(struct buf *sql, const struct call *call, const struct conditions *c,
+                          struct slice periods)
+{
+    bool filtered = if_given(c, ON_ORIGIN) || if_given(c, ON_PAGE) || if_given(c, ON_HOST) ||
+                    if_given(c, ON_ENDS);
+    const struct sql_scope scope = {
+        traffic_visits_sql,
+        SQL_VALUES(
+            {"origin passes", "1", if_given(c, ON_ORIGIN)},
+            {"page passes", "1", if_given(c, ON_PAGE)}, {"host passes", "1", if_given(c, ON_HOST)},
+            {"ends pass", "1", if_given(c, ON_ENDS)}, {"passing views", .sql = passing_views(c)},
+            {"for filters", .sql = filtered ? "{{followers}}" : ""},
+            {"row is kept", .sql = filtered ? "{{passes or follows}}" : "1"}),
+        NULL};
+
+    buf_put_slice(sql, periods);
+    buf_printf(sql, "\n'%s' AS zone_of_days,\n", zone_of_days(call_project(call)));
+    sql_expand(sql, "{{opening}}", &scope);
+    for (const struct served_list *l = served_lists; l->name != NULL; l++) {
+        if (traffic_wants(call, l->name)) {
+            buf_put_char(sql, '\n');
+            sql_expand(sql, "{{and a list}}",
+                       &(struct sql_scope){NULL,
+                                           SQL_VALUES({"list", .sql = l->name},
+                                                      {"counts", .sql = l->select},
+                                                      {"item", .sql = l->item}),
+                                           &scope});
+        }
+    }
+    buf_put_char(sql, '\n');
+    sql_expand(sql, "{{closing}}", &scope);
+}
+
+int traffic_visits_write(struct call *call, struct err *e)
+{
+    /* The table has these as columns. */
+    const struct sql_scope columns = {
+        NULL, SQL_VALUES({"origin's owner", .sql = "referrer"}, {"channel", .sql = "channel"}),
+        &derived_from_json};
+    struct analysis *a = call->state;
+    struct conditions c = {.scope = &columns};
+    struct slice periods = {0};
+    struct buf sql = {0};
+
+    if (!serves(call) ||
+        analysis_check_zone(slice_cstr(zone_of_days(call_project(call))), &(struct err){0}) != 0) {
+        return 0;
+    }
+    int r = traffic_read_filters(call, &c, e);
+    r = r != 0 ? r : traffic_write_periods(call, &periods, e);
+    if (r == 0) {
+        put_statement(&sql, call, &c, periods);
+        a->report.visit_rules = hash_rules(call_project(call), a);
+        r = analysis_write(call, NULL, "{{whole}}", SQL_VALUES({"whole", .text = &sql}),
+                           &a->report.on_visits, e);
+    }
+    traffic_free_conditions(&c);
+    buf_free(&sql);
+    return r;
+}

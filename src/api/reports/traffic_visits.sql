@@ -1,0 +1,113 @@
+-- The traffic report on the table of visits, whose rows visit_days.sql describes. The result has the form of that of
+-- traffic.sql. It has one plain SELECT for the totals, and one for each list.
+--
+-- The WITH clause so far has the periods, and the days from `first_stored` to `last_stored` that may be read.
+-- One person in `share` has at least `least_level`.
+
+-- name: opening
+toDateTime(earlier_day, zone) AS earlier_since{{for filters}}
+SELECT list,
+  if(k = 0, label(item), start_of(k - 1, if(list = 'current', first_day, earlier_day))) AS value,
+  people * share AS visitors, amounts * share AS amount, visits * share AS session_count,
+  senders * share AS person_count, sizes * share AS event_count,
+  round(bounces / nullIf(visits, 0), 4) AS bounce_rate,
+  round(durations / nullIf(visits, 0), 2) AS session_seconds,
+  if(list = 'previous', earlier_day, first_day) AS first_date,
+  if(list = 'previous', earlier_last_day, last_day) AS last_date,
+  if(list = 'previous' AND cut < earlier_until, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until,
+  has_shared_id, list_size
+FROM (
+  SELECT if(recent, 'current', 'previous') AS list, '' AS item, k, sum(people) AS people, sum(amounts) AS amounts,
+    sum(visits) AS visits, sum(senders) AS senders, sum(sizes) AS sizes, sum(bounces) AS bounces,
+    sum(durations) AS durations, max(has_shared_id) AS has_shared_id, 0 AS list_size
+  FROM (
+    {{totals}}
+    UNION ALL
+    -- Every interval has a row, also without events.
+    SELECT recent, k, 0, 0, 0, 0, 0, 0, 0, 0
+    FROM (SELECT arrayJoin([0, 1]) AS recent)
+    ARRAY JOIN range(if(recent, interval_of(until - 1, first_day), interval_of(earlier_until - 1, earlier_day)) + 2) AS k)
+  GROUP BY recent, k
+
+-- name: and a list
+UNION ALL
+SELECT '{{list}}', toString(item), 0, people, amounts, visits, 0, 0, bounces, durations, 0, list_size
+FROM (
+  SELECT *, count() OVER () AS list_size FROM ({{counts}} GROUP BY item HAVING item != '')
+  ORDER BY people DESC, amounts DESC, item
+  LIMIT wanted)
+
+-- The server compares this row with what it knows of the days.
+-- name: closing
+UNION ALL
+SELECT 'check', concat(toString(count()), ' ', toString(sum(stamp + rules))), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0
+FROM q_columns.visits_v1 WHERE day BETWEEN first_stored AND last_stored)
+ORDER BY list != 'check', list, k, visitors DESC, amount DESC, item
+
+-- A visit counts in the period and the interval in which it starts.
+-- name: in the period
+level >= least_level AND day BETWEEN toDate(since, zone_of_days) AND toDate(until - 1, zone_of_days)
+  AND start >= since AND start < until
+-- name: in both periods
+level >= least_level AND day BETWEEN toDate(earlier_since, zone_of_days) AND toDate(until - 1, zone_of_days)
+  AND start >= earlier_since AND start < until AND (start >= since OR start < cut)
+
+-- k is 0 for a period's totals.
+-- name: totals
+SELECT recent, k, uniqExactIf(who, passing > 0) AS people, sum(passing) AS amounts, countIf(passing > 0) AS visits,
+  uniqExactIf(who, is_person) AS senders, sum(size) AS sizes, sum(bounced) AS bounces,
+  sumIf(seconds, passing > 0) AS durations, max(who = cityHash64('$posthog_cookieless')) AS has_shared_id
+FROM (
+  SELECT start >= since AS recent, interval_of(start, if(recent, first_day, earlier_day)) + 1 AS k,
+    {{passing views}} AS passing, who, is_person, size, bounced, seconds
+  FROM q_columns.visits_v1 WHERE {{in both periods}} AND {{row is kept}})
+GROUP BY GROUPING SETS ((recent), (recent, k))
+
+-- name: list of origins
+SELECT {{item}} AS item, sum({{passing views}}) AS amounts, {{of passing visits}}
+-- name: list of ends
+SELECT {{item}} AS item, count() AS amounts, {{of passing visits}}
+-- name: of passing visits
+uniqExact(who) AS people, count() AS visits, sum(bounced) AS bounces, sum(seconds) AS durations
+FROM q_columns.visits_v1 WHERE {{in the period}} AND {{passes}}
+
+-- name: list of views
+SELECT {{item}} AS item, count() AS amounts, uniqExact(who) AS people, 0 AS visits, 0 AS bounces, 0 AS durations
+FROM q_columns.visits_v1 ARRAY JOIN pages AS page, hosts AS site
+WHERE {{in the period}} AND {{origin passes}} AND {{ends pass}} AND {{page passes}} AND {{host passes}}
+
+-- name: list of events
+SELECT {{item}} AS item, count() AS amounts, if(item = '$groupidentify', 0, uniqExactIf(who, is_somebody)) AS people,
+  0 AS visits, 0 AS bounces, 0 AS durations
+FROM q_columns.visits_v1 ARRAY JOIN names AS name
+WHERE {{in the period}} AND {{row is kept}}
+
+-- ---- Filters ----
+
+-- name: passes
+{{origin passes}} AND {{ends pass}} AND {{passing views}} > 0
+-- name: views by page
+arrayCount(page -> {{page passes}}, pages)
+-- name: views by host
+arrayCount(site -> {{host passes}}, hosts)
+-- name: views by page and host
+arrayCount((page, site) -> {{page passes}} AND {{host passes}}, pages, hosts)
+
+-- A row without a view, such as a server's events, follows the first visit with its session ID, or else the person's
+-- latest earlier visit. A scalar subquery runs only once; a join in each SELECT would take half as long again.
+-- name: passes or follows
+(({{passes}}) OR (views = 0 AND {{row key}} IN (SELECT arrayJoin(followers))))
+-- name: row key
+intHash64(who + is_somebody) + session_key + toUInt32(start)
+-- name: followers
+,
+(SELECT (groupArray(who), groupArray(session_key)) FROM q_columns.visits_v1 WHERE {{in both periods}} AND views = 0)
+  AS viewless,
+(SELECT groupArrayIf(row_key, views = 0 AND if(by_id > 0, by_id = 2, by_time)) FROM (
+  SELECT {{row key}} AS row_key, views,
+    argMinIf(1 + passes, start, views > 0) OVER (PARTITION BY session_key, start >= since) AS by_id,
+    anyLastIf(passes, views > 0) OVER (PARTITION BY who, is_somebody, start >= since ORDER BY start, views = 0) AS by_time
+  FROM (
+    SELECT who, is_somebody, session_key, start, views, {{passes}} AS passes FROM q_columns.visits_v1
+    WHERE {{in both periods}}
+      AND (who IN (SELECT arrayJoin(viewless.1)) OR session_key IN (SELECT arrayJoin(viewless.2)))))) AS followers

@@ -1,0 +1,273 @@
+"""Approximate traffic reports. Without a session across midnight, they must equal the exact ones."""
+import datetime as dt
+import os
+import re
+import shutil
+from zoneinfo import ZoneInfo
+
+import pytest
+from both_engines import engines, serving
+from capture_kit import environment
+from capture_world import Far
+from conftest import verify
+from sample_visits import ODD, Sample
+from test_full_disk import small_disk  # noqa: F401 (a fixture)
+from visit_checks import EAGER, VISITS, Site, figures, view
+from waiting import wait_for
+
+ZONE = "Europe/Berlin"  # its clocks changed on 30 March
+DISK_MIB = 400
+integration, slow = pytest.mark.integration, pytest.mark.slow
+pytestmark = pytest.mark.costly
+
+
+@pytest.fixture(scope="module", params=engines(slow))
+def server(request):
+    with serving(request.param, "--query-table", "on", env=EAGER) as running:
+        running.sites = [Site(running) for _ in range(20)]  # an external server's readers are installed once
+        running.allow_queries()
+        yield running
+
+
+def problems(server):
+    return {problem["code"] for problem in server.get("/api/v1/status", unix=True).json["problems"]}
+
+
+def seeded(server, seed, zone, days=("03-22", "03-23", "03-28", "03-29", "03-30", "03-31", "04-01"), people=600):
+    """No session of the sample lasts over four hours, so without evenings none crosses midnight."""
+    def kept(events):
+        times = (dt.datetime.fromisoformat(event["timestamp"]).astimezone(ZoneInfo(zone)) for event in events)
+        return [event for event, time in zip(events, times) if time.hour < 19 and f"{time:%m-%d}" in days]
+
+    site, sample = server.sites.pop(), Sample(seed, people)
+    site.set(timezone=zone)
+    site.send(*kept(sample.posthog), segment=kept(sample.segment))
+    return site
+
+
+@pytest.fixture(scope="module")
+def shop(server):
+    return seeded(server, 1, ZONE)
+
+
+@pytest.mark.parametrize("request_", [
+    {},
+    {"interval": "week", "limit": 2},
+    {"from": "2025-04-01", "to": "2025-04-30", "interval": "month", "lists": ["events"]},
+    {"from": "2025-03-30", "to": "2025-03-30"},
+    {"filters": {"referrer": "news.example", "device": "Mobile"}},
+    {"filters": {"source": "ads", "medium": {"is_not": "cpc"}, "campaign": [ODD, "spring"]}},
+    {"filters": {"country": "DE", "browser": "Safari", "os": {"contains": "LIN"}}},
+    {"filters": {"page": "/" + ODD}},
+    {"filters": {"host": "b.example"}},
+    {"filters": {"host": {"contains": ".EXAMPLE"}, "channel": ["paid", "direct"], "page": {"starts_with": "/d"}}},
+    {"filters": {"entry_page": ["/", "Home"], "exit_page": {"is_not": "/"}}},
+    {"filters": {"channel": {"is_not": "paid"}}},
+])
+def test_the_figures_equal_the_exact_ones(shop, request_):
+    assert shop.check(**request_)["current"]["visitors"] > 1
+    assert "table of visits" not in shop.server.log
+
+
+@slow
+@pytest.mark.parametrize("seed, zone", [(2, "America/Santiago"), (3, "Australia/Lord_Howe"), (4, "Asia/Kathmandu")])
+def test_other_sites_and_zones(server, seed, zone):
+    site = seeded(server, seed, zone, ("03-23", "04-04", "04-05", "04-06", "04-07"))  # two change clocks on the 6th
+    for filters in {}, {"page": "/pricing"}, {"referrer": "$direct"}:
+        site.check(filters=filters)
+
+
+def test_filters_that_match_nothing_and_the_cookieless_id_have_their_hints(server, shop):
+    assert "nothing matches" in shop.check(filters={"country": "XX"})["hint"]
+    site = server.sites.pop()
+    site.send(view("$posthog_cookieless", "04-01T10:00"))
+    assert "cookieless" in site.check()["hint"]
+
+
+@pytest.mark.parametrize("request_", [
+    {"approximate": False}, {"exact": True}, {"interval": "hour"}, {"filters": {"event": "signup"}},
+    {"person_filters": {"tier": "team"}}, {"from": "2098-01-01", "to": "2098-01-02"}])
+def test_what_the_table_cannot_serve_gets_the_exact_report(shop, request_):
+    shop.approximate()
+    report = shop.traffic(**{"approximate": True} | request_)
+    assert "as_of" not in report and figures(report) == figures(shop.traffic(**request_ | {"approximate": False}))
+
+
+def test_a_viewer_and_the_command_get_it_too(shop):
+    expected = shop.approximate(lists=["pages"])
+    report = shop.traffic(shop.key("reports:read"), approximate=True, lists=["pages"], max_age_seconds=30)
+    assert "as_of" in report and figures(report) == figures(expected) | {"sql": ""}
+    printed = shop.server.cli("analyze", "traffic", shop.name, "--to", "2025-04-08", "--approximate", check=0)
+    assert "the figures are approximate, as of 20" in printed.stderr
+
+
+def test_changed_settings_apply_at_once(server):
+    site = seeded(server, 5, "UTC", ("03-28", "03-29"))
+    parts = site.approximate() and site.parts()
+    site.set(page_groups=["/:page"])
+    assert "/:page" in [row["value"] for row in site.check(filters={"entry_page": "/:page"})["pages"]]
+    site.check(filters={"page": "/docs"})
+    assert site.parts() == parts
+    for settings in ({"exclude": {"hosts": ["localhost"], "paths": ["/:page"]}}, {"page_groups": ["/docs/*"]},
+                     {"exclude": {"paths": {"starts_with": "/docs"}}, "timezone": "Europe/London"}):
+        with site.paused():
+            site.set(**settings)
+            assert "as_of" not in site.check_at_once()
+        site.check()
+    site.set(exclude={"persons": {"tier": "team"}})
+    assert "as_of" not in site.check_at_once()
+    site.send(view("ann", "03-28T10:00"))
+    wait_for(lambda: not site.parts())
+
+
+def test_a_day_without_events_or_with_only_excluded_ones_is_complete(server):
+    site = server.sites.pop()
+    site.set(exclude={"paths": ["/admin"]})
+    site.send(view("ann", "03-25T10:00"), view("bob", "04-02T10:00", "/admin"))
+    assert site.check()["current"]["visitors"] == 1
+
+
+def test_late_events_and_later_merges_rebuild_their_days(server):
+    site = server.sites.pop()
+    site.send(view("phone", "03-25T10:00"), view("laptop", "03-27T10:00"), view("bob", "03-28T10:00"))
+    assert site.check()["current"]["visitors"] == 3
+    parts = site.parts()
+    site.send(view("cid", "03-27T09:00"), view("dan", "03-29T09:00"))
+    assert site.check()["current"]["visitors"] == 5
+    assert [day for day, part in parts.items() if site.parts()[day] != part] == ["2025-03-27"]
+    site.send(*(view("ann", "04-05T10:00", event="$identify", **{"$anon_distinct_id": device})
+                for device in ("phone", "laptop")))
+    wait_for(lambda: site.approximate()["current"]["visitors"] == 4)
+    wait_for(lambda: figures(site.approximate()) == figures(site.traffic()))
+
+
+def test_a_session_across_midnight_counts_twice_and_another_zone_goes_by_its_start(server):
+    site = server.sites.pop()
+    site.send(view("ann", "03-25T23:50"), view("ann", "03-26T00:10", "/b"),
+              view("bob", "03-28T03:50"), view("bob", "03-28T04:10"))
+    current = site.approximate()["current"]
+    assert (current["visitors"], current["views"], current["sessions"]) == (2, 4, 3)
+    series = site.approximate(timezone="America/New_York")["current"]["series"]
+    assert {point["start"]: point["views"] for point in series if point["views"]} == {"2025-03-25": 2, "2025-03-27": 2}
+
+
+def test_a_running_period_is_compared_up_to_the_same_time(server):
+    site, now = server.sites.pop(), dt.datetime.now(dt.UTC)
+    site.send(view("ann", "03-25T10:00"),
+              *(view(f"user {hours}", "") | {"timestamp": (now - dt.timedelta(hours=hours)).isoformat()}
+                for hours in (1, 30, 167, 169, 200)))
+    period = {"from": str(now.date() - dt.timedelta(5)), "to": str(now.date() + dt.timedelta(1))}
+    report = site.approximate(**period)
+    assert report["live_visitors"] is None and report["previous"]["until"]
+    assert (report["current"]["visitors"], report["previous"]["visitors"]) == (2, 2)
+
+
+@integration
+@pytest.mark.parametrize("loss", ["ALTER TABLE {} DELETE WHERE has(pages, '/lost') SETTINGS mutations_sync = 1",
+                                  "TRUNCATE TABLE {}", "DROP TABLE {} SYNC", "DROP VIEW q_columns.visits_v1"])
+def test_what_is_lost_is_built_again_without_an_alarm(server, loss):
+    site = server.sites.pop()
+    site.send(view("ann", "03-25T10:00", "/lost"), view("bob", "03-25T10:00"), view("cid", "03-26T10:00"))
+    site.approximate()
+    before = problems(server)
+    with site.paused():
+        site.sql(loss.format(VISITS))
+        assert "as_of" not in site.check_at_once()
+    assert site.check()["current"]["visitors"] == 3
+    assert problems(server) <= before
+
+
+@integration
+def test_no_statement_of_a_project_reaches_another_project_s_rows(server):
+    site, other = server.sites.pop(), server.sites.pop()
+    other.send(view("secret", "03-25T10:00", "/secret"))
+    site.send(view("ann", "03-27T10:00"))
+    assert other.check()["pages"] != site.check()["pages"]
+
+    def query(sql):
+        return site.call("query-events", "query", 200, {"sql": sql})
+
+    for table in VISITS, f"{VISITS}_staging":
+        assert site.request("POST", "query", {"sql": f"SELECT count() FROM {table}"}).status in (400, 403)
+    assert query("SELECT pages FROM q_columns.visits_v1")["data"] == [{"pages": ["/"]}]
+    for probe in ("toFixedString(project, 9) != ''", "toFixedString(pages[1], 1) != ''",
+                  "toFixedString(entry_path, 1) != ''", "intDiv(1, toUInt8(day > '2025-03-26')) = 1",
+                  "intDiv(1, toUInt8(start > '2025-03-26 00:00:00')) = 1"):
+        assert query(f"SELECT count() AS n FROM q_columns.visits_v1 WHERE {probe}")["data"] == [{"n": 1}]
+
+
+@integration
+def test_readers_of_an_earlier_release_fall_back_and_open_ones_are_refused():
+    with serving("external", "--query-table", "on", env=EAGER) as server:
+        site, other = Site(server), Site(server)
+        server.allow_queries()
+        other.send(view("secret", "03-25T10:00", "/secret"))
+        site.send(view("ann", "03-25T10:00"))
+        site.approximate()
+        other.approximate()
+        policy = r"<visits_v1>.*</visits_v1>"
+        server.allow_queries(lambda xml: re.sub(rf"{policy}|, SELECT ON `\w+`.visits_v1", "", xml))
+        assert "as_of" not in site.check_at_once()
+        assert site.request("POST", "query", {"sql": "SELECT count() FROM sessions"}).status == 200
+        assert not problems(server)
+        server.allow_queries(lambda xml: re.sub(policy, "", xml))
+        refusal = site.request("POST", "query", {"sql": "SELECT pages FROM q_columns.visits_v1"})
+        assert refusal.status == 503 and b"foreign rows in visits_v1" in refusal.body
+        assert b"secret" not in site.request("POST", "traffic", {"to": "2025-03-25", "approximate": True}).body
+        assert "DEFINER" not in site.sql("SHOW CREATE q_columns.visits_v1")
+
+
+@integration
+def test_a_restart_keeps_the_rows_and_a_backup_or_damage_does_not(workdir):
+    with serving("embedded", env=EAGER) as server:
+        site = Site(server)
+        site.send(view("ann", "03-25T10:00"), view("bob", "03-26T10:00"))
+        parts = site.approximate() and site.parts()
+        folder = site.sql("SELECT toString(uuid) FROM system.tables WHERE database = 'tallyman' AND name = 'visits_v1'")
+        server.cli("backup", workdir / "live", check=0)
+        assert server.stop() == 0
+        server.cli("backup", workdir / "stopped", check=0)
+        for backup in "live", "stopped":
+            assert list(workdir.glob(f"{backup}/**/{folder}")) and not list(workdir.glob(f"{backup}/**/{folder}/*/*"))
+        server.start()
+        assert site.check() and site.parts() == parts
+        for pattern in "data.bin", "checksums.txt":
+            assert server.stop() == 0
+            for file in server.data.glob(f"engine/data/store/*/*/*-202503??_*/{pattern}"):
+                file.write_bytes(bytes(file.stat().st_size))
+            verify(server.data)
+            server.start()
+            assert site.check()["current"]["visitors"] == 2
+            assert not problems(server)
+        assert server.stop() == 0
+        server.data = workdir / "restored"
+        server.cli("restore", workdir / "stopped", check=0)
+        server.start()
+        server.cli("sinks", "resume", check=0)
+        assert site.check()["current"]["visitors"] == 2
+
+
+@pytest.mark.parametrize("small_disk", ["tmpfs"], indirect=True)
+def test_it_gives_way_on_a_full_disk(small_disk, make_server):  # noqa: F811
+    server = make_server("--disk-reserve-bytes", "100MiB", name=str(small_disk / "data"), env=environment() | EAGER)
+    server.sql = Far(server).ask
+    site = Site(server)
+    site.send(view("ann", "03-25T10:00"))
+    site.approximate()
+    with open(small_disk / "filler", "wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(small_disk).free - (10 << 20))
+    wait_for(lambda: site.sql(f"EXISTS {VISITS}") == "0")
+    assert "as_of" not in site.check_at_once()
+    (small_disk / "filler").unlink()
+    site.check()
+    assert server.stop() == 0
+
+
+@slow
+def test_shards_get_the_exact_report():
+    with serving("shards", "--query-table", "on", env=EAGER) as server:
+        site = Site(server)
+        server.allow_queries()
+        site.send(view("ann", "03-25T10:00"), view("bob", "03-26T10:00"))
+        assert "as_of" not in site.check_at_once()
+        assert set(site.sql(f"EXISTS {VISITS}").split()) == {"0"}

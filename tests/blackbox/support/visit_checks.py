@@ -1,0 +1,65 @@
+"""A project whose approximate traffic reports are compared with the exact ones."""
+import datetime as dt
+import uuid
+
+from both_engines import EAGER as SESSIONS_EAGER
+from mutation_client import Client
+from waiting import wait_for
+
+EAGER = SESSIONS_EAGER | {"TALLYMAN_VISITS_EAGER": "1"}
+VISITS = "tallyman.visits_v1"
+PERIOD = {"from": "2025-03-24", "to": "2025-04-08", "limit": 100}
+
+
+def figures(report):
+    return {name: value for name, value in report.items() if name not in ("made_at", "delivery", "as_of")}
+
+
+def view(user, time, path="/", event="$pageview", **properties):
+    return {"event": event, "distinct_id": user, "uuid": str(uuid.uuid4()), "timestamp": f"2025-{time}:00Z",
+            "properties": {"$pathname": path, "$session_id": f"of {user}", **properties}}
+
+
+class Site(Client):
+    def __init__(self, server):
+        super().__init__(server, lambda statement: server.sql(statement).strip())
+
+    def send(self, *events, segment=()):
+        assert self.request("POST", "/batch", {"api_key": self.token, "batch": events}).status == 200
+        if segment:
+            assert self.request("POST", "/v1/batch", {"writeKey": self.token, "batch": segment}).status == 200
+        self.server.settle(self.name)
+
+    def set(self, **settings):
+        assert self.request("PATCH", f"/api/v1/projects/{self.name}", settings).status == 200
+
+    def traffic(self, key=None, **request):
+        return self.call("get-traffic", "traffic", 200, PERIOD | request, key)
+
+    def approximate(self, **request):
+        """Waits for a report from the table that counts all events so far."""
+        began = dt.datetime.now(dt.UTC) - dt.timedelta(milliseconds=1)
+
+        def fresh():
+            report = self.traffic(approximate=True, lists=[])
+            return "as_of" in report and dt.datetime.fromisoformat(report["as_of"]) >= began
+
+        wait_for(fresh, lambda: self.server.log)
+        return wait_for(lambda: "as_of" in (report := self.traffic(approximate=True, **request)) and report,
+                        lambda: self.server.log)
+
+    def check(self, **request):
+        report = self.approximate(**request)
+        assert figures(report) == figures(self.traffic(**request))
+        return report
+
+    def check_at_once(self, **request):
+        """Whichever table the report reads."""
+        report = self.traffic(approximate=True, **request)
+        assert figures(report) == figures(self.traffic(**request))
+        return report
+
+    def parts(self):
+        """The names of the ClickHouse parts by day, which change when a day is rebuilt."""
+        rows = self.sql(f"SELECT DISTINCT day, _part FROM {VISITS} WHERE project = '{self.name}'")
+        return dict(map(str.split, rows.splitlines()))
