@@ -107,7 +107,7 @@ def test_the_file_shrinks_after_a_backlog(make_server):
     server = make_server()
     client, rng = Client(server), random.Random(1)
     with client.paused():
-        for _ in range(32):
+        for _ in range(72):  # enough for a checkpoint
             client.capture_all([{"event": "e", "properties": {"x": rng.randbytes(15_000).hex()}} for _ in range(25)])
         wait_for(lambda: ask(server, "PRAGMA page_count")[0][0] * 4096 > 22 * MIB and file_size(server) > 12 * MIB)
     assert client.settle()["pending"] == 0
