@@ -26,7 +26,10 @@ V ?= release
 B ?= build$(if $(filter-out release,$(V)),/$(V))
 CC ?= cc
 AR ?= ar
+# The scripts behind `make run` and `make test` get a command line's CCACHE only through the environment.
+ifeq ($(origin CCACHE),undefined)
 CCACHE := $(shell command -v ccache)
+endif
 # Debug information names the checkout ".", so that ccache can reuse an object in another clone.
 COMPILE_C = $(CCACHE) $(CC) -fdebug-prefix-map="$$PWD"=.
 PREFIX ?= /usr/local

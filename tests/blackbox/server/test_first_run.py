@@ -123,6 +123,33 @@ def test_the_tour_ends_with_the_link_although_npm_fails(checkout):
     assert "chain head" in checkout.shown and "/console/#" in checkout.shown
 
 
+@pytest.mark.parametrize("args", [(), ("demo",)], ids=["run", "demo"])
+def test_a_server_with_paused_deliveries_keeps_running_and_the_remedy_works(checkout, args):
+    def tallyman(line):
+        return subprocess.check_output(line.split(), cwd=checkout.path, text=True, timeout=HANG_SECONDS)
+
+    (checkout.path / "data").mkdir()
+    tallyman("build/tallyman sinks pause")
+    checkout.start(*args, ENGINE="0")
+    checkout.wait_for_text("until Ctrl-C")
+    assert "Deliveries are paused" in checkout.shown and "/console/#" in checkout.shown
+    tallyman(re.search(r"until you run (.*)", checkout.shown)[1])
+    assert tallyman("build/tallyman sinks show") == "not paused\n"
+    assert checkout.end(b"\x03") == 0
+
+
+@pytest.mark.parametrize("args, cached", [((), True), (("CCACHE=",), False)], ids=["default", "off"])
+def test_make_run_passes_ccache_to_the_build(checkout, args, cached):
+    shutil.copy(ROOT / "Makefile", checkout.path)
+    (checkout.path / "src/one.c").touch()
+    checkout.script("scripts/ccache", "true")
+    checkout.script("scripts/run", "unset MAKEFLAGS MAKEOVERRIDES; make -n build/obj/one.o")
+    shown = subprocess.check_output(["make", "run", *args], cwd=checkout.path, text=True, timeout=HANG_SECONDS,
+                                    env={"PATH": f"{checkout.path}/scripts:{os.environ['PATH']}"})
+    [command] = [line for line in shown.splitlines() if "-c src/one.c" in line]
+    assert ("scripts/ccache " in command) == cached
+
+
 def test_a_failed_download_of_the_engine_names_its_cause_and_remedy(checkout):
     checkout.script("scripts/engine", OFFLINE)
     checkout.start()
