@@ -12,21 +12,22 @@ SQL_FILE(traffic_visits_sql, "src/api/reports/traffic_visits.sql");
 
 static const struct served_list {
     const char *name, *filter; /* the filter is NULL if the table cannot apply it */
-    const char *select, *item;
+    const char *select; /* NULL: a visit has one item, so the list shares a SELECT with others */
+    const char *item;
 } served_lists[] = {{"pages", "page", "{{list of views}}", "page_group(page)"},
-                    {"referrers", "referrer", "{{list of origins}}", "referrer"},
-                    {"sources", "source", "{{list of origins}}", "utm_source"},
-                    {"mediums", "medium", "{{list of origins}}", "utm_medium"},
-                    {"campaigns", "campaign", "{{list of origins}}", "utm_campaign"},
-                    {"countries", "country", "{{list of origins}}", "country"},
-                    {"devices", "device", "{{list of origins}}", "device_type"},
-                    {"browsers", "browser", "{{list of origins}}", "browser"},
+                    {"referrers", "referrer", NULL, "referrer"},
+                    {"sources", "source", NULL, "utm_source"},
+                    {"mediums", "medium", NULL, "utm_medium"},
+                    {"campaigns", "campaign", NULL, "utm_campaign"},
+                    {"countries", "country", NULL, "country"},
+                    {"devices", "device", NULL, "device_type"},
+                    {"browsers", "browser", NULL, "browser"},
                     {"events", NULL, "{{list of events}}", "name"},
-                    {"operating_systems", "os", "{{list of origins}}", "os"},
-                    {"channels", "channel", "{{list of origins}}", "channel"},
+                    {"operating_systems", "os", NULL, "os"},
+                    {"channels", "channel", NULL, "channel"},
                     {"hosts", "host", "{{list of views}}", "site"},
-                    {"entry_pages", "entry_page", "{{list of ends}}", "page_group(entry_path)"},
-                    {"exit_pages", "exit_page", "{{list of ends}}", "page_group(exit_path)"},
+                    {"entry_pages", "entry_page", NULL, "entry_page"},
+                    {"exit_pages", "exit_page", NULL, "exit_page"},
                     {0}};
 
 /* ---- what a project's rows depend on ---- */
@@ -147,6 +148,35 @@ static const struct buf *if_given(const struct conditions *c, enum condition whi
     return c->on[which].len != 0 ? &c->on[which] : NULL;
 }
 
+static void put_lists(struct buf *sql, const struct call *call, const struct sql_scope *scope)
+{
+    struct buf sets = {0}, pairs = {0};
+
+    for (const struct served_list *l = served_lists; l->name != NULL; l++) {
+        const struct sql_value *values = SQL_VALUES(
+            {"list", .sql = l->name}, {"counts", .sql = l->select}, {"item", .sql = l->item});
+
+        if (traffic_wants(call, l->name) && l->select != NULL) {
+            buf_put_char(sql, '\n');
+            sql_expand(sql, "{{and a list}}", &(struct sql_scope){NULL, values, scope});
+        } else if (traffic_wants(call, l->name)) {
+            const char *comma = sets.len != 0 ? ", " : "";
+
+            buf_printf(&sets, "%s(%s)", comma, l->item);
+            buf_printf(&pairs, "%s('%s', toString(%s))", comma, l->name, l->item);
+        }
+    }
+    if (sets.len != 0 || sets.failed) {
+        buf_put_char(sql, '\n');
+        sql_expand(
+            sql, "{{and lists of visits}}",
+            &(struct sql_scope){
+                NULL, SQL_VALUES({"sets", .text = &sets}, {"pairs", .text = &pairs}), scope});
+    }
+    buf_free(&sets);
+    buf_free(&pairs);
+}
+
 static void put_statement(struct buf *sql, const struct call *call, const struct conditions *c,
                           struct slice periods)
 {
@@ -165,17 +195,7 @@ static void put_statement(struct buf *sql, const struct call *call, const struct
     buf_put_slice(sql, periods);
     buf_printf(sql, "\n'%s' AS zone_of_days,\n", zone_of_days(call_project(call)));
     sql_expand(sql, "{{opening}}", &scope);
-    for (const struct served_list *l = served_lists; l->name != NULL; l++) {
-        if (traffic_wants(call, l->name)) {
-            buf_put_char(sql, '\n');
-            sql_expand(sql, "{{and a list}}",
-                       &(struct sql_scope){NULL,
-                                           SQL_VALUES({"list", .sql = l->name},
-                                                      {"counts", .sql = l->select},
-                                                      {"item", .sql = l->item}),
-                                           &scope});
-        }
-    }
+    put_lists(sql, call, &scope);
     buf_put_char(sql, '\n');
     sql_expand(sql, "{{closing}}", &scope);
 }

@@ -1,5 +1,5 @@
 -- The traffic report on the table of visits, whose rows visit_days.sql describes. The result has the form of that of
--- traffic.sql. It has one plain SELECT for the totals, and one for each list.
+-- traffic.sql. It has a SELECT for the totals, one for each list of views or events, and one for all other lists.
 --
 -- The WITH clause so far has the periods, and the days from `first_stored` to `last_stored` that may be read.
 -- One person in `share` has at least `least_level`.
@@ -63,21 +63,32 @@ FROM (
   FROM q_columns.visits_v1 WHERE {{in both periods}} AND {{row is kept}})
 GROUP BY GROUPING SETS ((recent), (recent, k))
 
--- name: list of origins
-SELECT {{item}} AS item, sum({{passing views}}) AS amounts, {{of passing visits}}
--- name: list of ends
-SELECT {{item}} AS item, count() AS amounts, {{of passing visits}}
--- name: of passing visits
-uniqExact(who) AS people, count() AS visits, sum(bounced) AS bounces, sum(seconds) AS durations
-FROM q_columns.visits_v1 WHERE {{in the period}} AND {{passes}}
+-- These lists read and filter the visits once. In each grouping set, the other lists' items are empty.
+-- arrayUniq of an array is faster than uniqExact.
+-- name: and lists of visits
+UNION ALL
+SELECT pair.1, pair.2, 0, people, if(endsWith(pair.1, '_pages'), visits, passing_sum) AS amounts, visits, 0, 0, bounces,
+  durations, 0, count() OVER (PARTITION BY pair.1)
+FROM (
+  SELECT arrayFirst(one -> one.2 != '', [{{pairs}}]) AS pair, arrayUniq(groupArray(who)) AS people,
+    sum(passing) AS passing_sum, count() AS visits, sum(bounced) AS bounces, sum(seconds) AS durations
+  FROM (
+    SELECT *, {{passing views}} AS passing, page_group(entry_path) AS entry_page, page_group(exit_path) AS exit_page
+    FROM q_columns.visits_v1 WHERE {{in the period}} AND {{passes}})
+  GROUP BY GROUPING SETS ({{sets}}))
+WHERE pair.1 != ''
+ORDER BY people DESC, amounts DESC, pair.2
+LIMIT wanted BY pair.1
 
 -- name: list of views
-SELECT {{item}} AS item, count() AS amounts, uniqExact(who) AS people, 0 AS visits, 0 AS bounces, 0 AS durations
+SELECT {{item}} AS item, count() AS amounts, arrayUniq(groupArray(who)) AS people,
+  0 AS visits, 0 AS bounces, 0 AS durations
 FROM q_columns.visits_v1 ARRAY JOIN pages AS page, hosts AS site
 WHERE {{in the period}} AND {{origin passes}} AND {{ends pass}} AND {{page passes}} AND {{host passes}}
 
 -- name: list of events
-SELECT {{item}} AS item, count() AS amounts, if(item = '$groupidentify', 0, uniqExactIf(who, is_somebody)) AS people,
+SELECT {{item}} AS item, count() AS amounts,
+  if(item = '$groupidentify', 0, arrayUniq(groupArrayIf(who, is_somebody))) AS people,
   0 AS visits, 0 AS bounces, 0 AS durations
 FROM q_columns.visits_v1 ARRAY JOIN names AS name
 WHERE {{in the period}} AND {{row is kept}}
