@@ -188,11 +188,18 @@ def builder_is_busy(server: Server) -> bool:
 
 
 def measure_upkeep(build: pathlib.Path, source: pathlib.Path) -> None:
+    with data_directory(build) as data:
+        copy_data(source, data)
+        with serve(build, data, "--listen", "") as server:
+            server.api("sinks/pause", {})
+            server.sql(f"DROP TABLE {VISITS} SYNC")
+            server.api("sinks/resume", {})
+        measure_builder(build, data)
+
+
+def measure_builder(build: pathlib.Path, source: pathlib.Path) -> None:
     for server in servers(build, source, *engines.LONG_LIMIT):
-        await_table(server)
-        server.sql(f"DROP TABLE {VISITS} SYNC")
         began = time.monotonic()
-        traffic(server, **PAGE)
         await_table(server)
         print(f"  the first build took {time.monotonic() - began:.0f} s (target 600)", flush=True)
         token = server.api("projects/bench")["capture_token"]
