@@ -10,6 +10,7 @@
 #include "base/problem.h"
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/fixed_settings.h"
 #include "events/schema/sql.h"
 #include "os/os.h"
 
@@ -23,9 +24,10 @@
 #define PICKS_MAX    8 /* sessions that are opened in search of another replica */
 #define FAILURES_MAX 8 /* of replicas that are down or without Keeper */
 
-#define SERVER_SQL                                                           \
-    "SELECT bitOr(bitShiftRight(cityHash64(serverUUID()), 2), 1) AS server " \
-    "SETTINGS output_format_json_quote_64bit_integers = 0 FORMAT JSONEachRow"
+/* Copies of one machine can share serverUUID(), but no two replicas share their name. */
+#define SERVER_SQL                                                                                \
+    "SELECT bitOr(bitShiftRight(cityHash64(replica_name), 2), 1) AS server FROM system.replicas " \
+    "WHERE database = '%s' AND table = '" EVENTS_TABLE "' FORMAT JSONEachRow"
 
 static const struct problem_kind lagging = {
     .code = "clickhouse_degraded",
@@ -84,18 +86,22 @@ static int post(struct sync *sync, const char *sql, unsigned limit_ms, struct ne
                 struct err *e)
 {
     struct clickhouse *c = sync->c;
-    char query[180];
+    struct buf query = {0};
     bool first = c->session[0] == '\0';
     unsigned timeout_ms = c->timeout_ms;
 
     if (first) {
         clickhouse_new_session(c);
     }
-    (void)snprintf(query, sizeof query,
-                   "wait_end_of_query=1&receive_timeout=%u.%03u&session_id=%s%s", limit_ms / 1000,
-                   limit_ms % 1000, c->session, first ? "" : "&session_check=1");
+    fixed_settings_put(&query, FOR_TABLE_CHECK, false);
+    buf_printf(&query, "&receive_timeout=%u.%03u&session_id=%s%s", limit_ms / 1000, limit_ms % 1000,
+               c->session, first ? "" : "&session_check=1");
+    buf_put_char(&query, '\0');
     c->timeout_ms = limit_ms + RESPONSE_MS;
-    int outcome = clickhouse_post_to_session(c, query, slice_cstr(sql), sync->cancel, a, e);
+    int outcome = query.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
+                               : clickhouse_post_to_session(c, query.ptr, slice_cstr(sql),
+                                                            sync->cancel, a, e);
+    buf_free(&query);
     c->timeout_ms = timeout_ms;
     return outcome;
 }
@@ -106,7 +112,10 @@ static int post(struct sync *sync, const char *sql, unsigned limit_ms, struct ne
 static uint64_t ask_server(struct sync *sync)
 {
     struct net_answer a = {0};
-    int outcome = post(sync, SERVER_SQL, FIRST_MS_MIN, &a, &(struct err){0});
+    char sql[400];
+
+    (void)snprintf(sql, sizeof sql, SERVER_SQL, sync->c->to.database);
+    int outcome = post(sync, sql, FIRST_MS_MIN, &a, &(struct err){0});
     int64_t server =
         outcome == 0 && a.status == 200 ? statement_number(buf_slice(&a.body), "server") : 0;
 

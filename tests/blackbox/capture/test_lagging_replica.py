@@ -1,5 +1,6 @@
 """Real replicas of which one, or all, cannot keep up; and what the status says of them."""
 import contextlib
+import itertools
 import threading
 
 import pytest
@@ -46,6 +47,28 @@ def test_one_replica_holds_up_no_work(make_server, replicas, workdir, minio, fau
     site.deliver(views("fay"))
     run_verify(site.server, check=0)
     assert "is rebuilt" not in site.server.log and "engine_events_lost" not in site.server.log
+
+
+@pytest.mark.parametrize("replicas", ["default", "hostile"], indirect=True)
+def test_a_balancer_that_sends_every_first_sync_to_the_lagging_replica_is_overcome(make_server, replicas):
+    """Other requests can leave a round-robin balancer at the same replica before each retry."""
+    def choose(parameters, body):
+        is_first_sync = body.startswith(b"SYSTEM SYNC REPLICA") and "session_check" not in parameters
+        chosen.replica = replicas[2] if is_first_sync else next(turns)
+        return body
+
+    chosen, turns = threading.local(), itertools.cycle(replicas)
+    with Relay(replicas[0]) as relay:
+        relay.rewrite, relay.route = choose, lambda _: chosen.replica
+        site = connect(make_server, replicas, "--query-table", "off", url=relay.url)
+        [ann] = site.deliver(views("ann"))
+        with replicas.fault(replicas[2], "lags"):
+            replicas[0].sql(f"INSERT INTO {TABLE} (project, received_at) SELECT 'other', now()")
+            site.change(ann, event="corrected")
+            site.server.settle()
+            assert "clickhouse_degraded" not in site.server.log
+    replicas.heal()
+    assert site.rows("event") == [{"event": "corrected"}]
 
 
 def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas):
