@@ -55,7 +55,7 @@ struct checkpointer {
     uint64_t frames;      /* in the WAL, as of the last commit or pass */
     uint64_t moved;       /* of them, as of the last pass */
     uint64_t complete_at; /* frames when a pass last moved everything */
-    uint64_t passed_ns;   /* when the thread last ended a pass */
+    uint64_t cleared_ns;  /* when the thread last moved all that waited as its pass began */
     int code;             /* of the last pass: 0, ERR_NO_SPACE, or the failure that stays */
     struct err why;
     struct receipt_filter *fill;
@@ -224,6 +224,7 @@ void checkpoint_fill(struct checkpointer *c, struct receipt_filter *f)
 /* Called with lock held, which is given up meanwhile. */
 static void thread_pass(struct checkpointer *c)
 {
+    uint64_t due = c->frames;
     bool ended;
     struct err e;
 
@@ -233,7 +234,9 @@ static void thread_pass(struct checkpointer *c)
     }
     mutex_lock(&c->lock);
     c->may_finish = c->code == 0;
-    c->passed_ns = os_clock_mono_ns();
+    if (c->moved >= due) { /* otherwise a reader, such as a backup, held some back */
+        c->cleared_ns = os_clock_mono_ns();
+    }
     ended = !over_limit(c) || c->code != 0;
     c->want = false; /* another pass now would only stand in the way of a WAL that begins anew */
     if (!ended && !c->stop) {
@@ -298,14 +301,16 @@ void checkpoint_committed(struct checkpointer *c, uint64_t frames)
     mutex_unlock(&c->lock);
 }
 
-/* Only the writer makes an idle thread want a pass, so none can follow this one before a commit. */
+/* Only the writer makes an idle thread want a pass, so none can follow this one before a commit.
+ * The loop itself moves what arrived since the thread caught up, or steady traffic would keep the
+ * WAL from ever being emptied. */
 void checkpoint_if_idle(struct checkpointer *c, bool empty)
 {
     struct err e;
 
     mutex_lock(&c->lock);
     if (c->threaded && c->frames > c->moved + FEW_FRAMES &&
-        os_clock_mono_ns() > c->passed_ns + RECENT_NS) {
+        os_clock_mono_ns() > c->cleared_ns + RECENT_NS) {
         c->want = true;
         cond_signal(&c->work);
     }

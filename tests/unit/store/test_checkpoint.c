@@ -5,6 +5,7 @@
 #include <stdint.h>
 
 #include <cmocka.h>
+#include <pthread.h>
 #include <sqlite3.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -12,11 +13,17 @@
 #include "store/checkpoint.h"
 #include "tests/lib/hang.h"
 
-#define FRAMES_DUE 5000 /* enough to request a pass, too few to hold the writer */
+#define FRAMES_DUE 13000 /* enough to request a pass, too few to hurry it or hold the writer */
 #define IDLE_MS    200
 
 static struct checkpointer *checkpointer;
 static atomic_int passes;
+
+/* If `frames` is set, a pass moves that many, or only up to a reader. */
+static struct {
+    atomic_int frames, reader_at, loop_passes;
+    pthread_t loop;
+} wal;
 
 /* Replaces SQLite's function to force the dangerous order: a commit arrives during the first pass,
  * and that pass moves its frames too. */
@@ -25,6 +32,12 @@ int sqlite3_wal_checkpoint_v2(sqlite3 *db, const char *zDb, int eMode, int *pnLo
     bool background = eMode == SQLITE_CHECKPOINT_PASSIVE;
     (void)db;
     (void)zDb;
+    if (wal.frames > 0) {
+        wal.loop_passes += pthread_equal(pthread_self(), wal.loop) != 0;
+        *pnLog = wal.frames;
+        *pnCkpt = wal.reader_at > 0 ? wal.reader_at : wal.frames;
+        return SQLITE_OK;
+    }
     if (background && ++passes == 1) {
         checkpoint_committed(checkpointer, FRAMES_DUE + 1);
     }
@@ -46,17 +59,23 @@ static void wait_until_idle(void)
     receipt_filter_free(filter);
 }
 
-static void no_pass_starts_on_a_checkpointed_wal_while_the_writer_runs(void **state)
+static void open_checkpointer(char *path)
 {
-    char path[] = "/tmp/tallyman-checkpoint-XXXXXX";
     struct err e;
     sqlite3 *db;
-    (void)state;
     assert_int_equal(close(mkstemp(path)), 0);
     assert_int_equal(sqlite3_open(path, &db), SQLITE_OK);
     assert_int_equal(sqlite3_exec(db, "CREATE TABLE receipts(project, uuid)", NULL, NULL, NULL), 0);
     assert_int_equal(sqlite3_close(db), SQLITE_OK);
     assert_int_equal(checkpoint_open(path, &store_options_default, &checkpointer, &e), 0);
+}
+
+static void no_pass_starts_on_a_checkpointed_wal_while_the_writer_runs(void **state)
+{
+    char path[] = "/tmp/tallyman-checkpoint-XXXXXX";
+    struct err e;
+    (void)state;
+    open_checkpointer(path);
 
     checkpoint_committed(checkpointer, FRAMES_DUE);
     wait_until_idle();
@@ -95,10 +114,51 @@ static void no_pass_starts_on_a_checkpointed_wal_while_the_writer_runs(void **st
     assert_int_equal(unlink(path), 0);
 }
 
+/* A tick of a shrink or an erasure. Returns the passes that it ran on the loop. */
+static int tick(int frames, bool empty)
+{
+    wal.frames = frames;
+    wal.loop_passes = 0;
+    checkpoint_committed(checkpointer, (uint64_t)frames);
+    checkpoint_if_idle(checkpointer, empty);
+    wait_until_idle();
+    return wal.loop_passes;
+}
+
+static void the_thread_moves_a_long_wal_before_the_loop_finishes_it(void **state)
+{
+    (void)state;
+    wal.loop = pthread_self();
+    for (int empty = 0; empty <= 1; empty++) {
+        char path[] = "/tmp/tallyman-checkpoint-XXXXXX";
+        wal.frames = 0;
+        open_checkpointer(path);
+        assert_int_equal(tick(100, empty), 1);
+
+        /* Passes that a reader stops short do not hand the rest to the loop when it leaves. */
+        wal.reader_at = 100;
+        assert_int_equal(tick(2000, empty), 0);
+        assert_int_equal(tick(2100, empty), 0);
+        wal.reader_at = 0;
+        assert_int_equal(tick(2200, empty), 0);
+
+        /* Steady traffic does not starve it. Ticks repeat in case this process was stalled. */
+        int frames = 2200, finished = 0;
+        for (int i = 0; i < 3 && finished == 0; i++) {
+            frames += 600;
+            finished = tick(frames, empty);
+        }
+        assert_int_equal(finished, 1);
+        checkpoint_close(checkpointer);
+        assert_int_equal(unlink(path), 0);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(no_pass_starts_on_a_checkpointed_wal_while_the_writer_runs),
+        cmocka_unit_test(the_thread_moves_a_long_wal_before_the_loop_finishes_it),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
