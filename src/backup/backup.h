@@ -45,7 +45,8 @@ struct backup_options {
 /* Damage to uploads and their records, which does not prevent a backup of everything else. */
 struct file_violations {
     uint64_t count;
-    struct buf text; /* one line each, up to a limit */
+    struct buf text;  /* one line each, up to a limit */
+    const char *verb; /* the command that prints them; NULL for backup */
 };
 
 struct backup {
@@ -211,7 +212,7 @@ int backup_verify(const char *dir, uint64_t number, struct backup_about *about,
 int backup_verify_file(const char *tree, const struct backup_entry *entry,
                        struct err *e) MUST_CHECK;
 /* Runs backup_prove and requires the history to end at the listed position. */
-int backup_verify_contents(const char *data, const struct backup_about *listed,
+int backup_verify_contents(const char *data, const struct backup_about *listed, const char *verb,
                            struct err *e) MUST_CHECK;
 
 /* ---- backup_set.c ---- */

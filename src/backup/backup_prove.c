@@ -94,7 +94,7 @@ void backup_add_violation(struct file_violations *found, const char *text)
     found->count++;
     if (found->text.len < VIOLATIONS_BYTES) {
         buf_printf(&found->text, "%s\n", text);
-        output_error("backup", "incomplete: %s", text);
+        output_error(found->verb != NULL ? found->verb : "backup", "incomplete: %s", text);
     }
 }
 

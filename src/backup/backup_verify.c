@@ -70,13 +70,14 @@ int backup_verify(const char *dir, uint64_t number, struct backup_about *about, 
         r = backup_each_entry(dir, number, about, verify_entry, &w, e);
         progress_end();
     }
-    return r == 0 ? backup_verify_contents(w.tree, about, e) : r;
+    return r == 0 ? backup_verify_contents(w.tree, about, "verify", e) : r;
 }
 
-int backup_verify_contents(const char *data, const struct backup_about *listed, struct err *e)
+int backup_verify_contents(const char *data, const struct backup_about *listed, const char *verb,
+                           struct err *e)
 {
     struct backup_about found = {0};
-    struct file_violations files = {0};
+    struct file_violations files = {.verb = verb};
     bool includes = false;
     int r = backup_prove(data, &found, listed, &includes, e);
     if (r == 0 && (!includes || found.events != listed->events)) {

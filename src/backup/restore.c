@@ -446,7 +446,7 @@ static int run(struct restore *t, const struct restore_options *options, struct 
         r = record_backup(t, e);
     }
     if (r == 0 && options->verify) {
-        r = backup_verify_contents(t->data, &t->out->about, e);
+        r = backup_verify_contents(t->data, &t->out->about, "restore", e);
     }
     if (r == 0) {
         r = carry_forward(t->data, t->newest, options->undo_from_ms, t->out, e);

@@ -71,8 +71,9 @@ static void print_lines(const struct backup *k)
     char id[UUID_TEXT_LEN];
     hex_encode(hex, a->head, SHA256_LEN);
     uuid_text(id, &a->last_id);
+    bool incomplete = a->file_violations > 0 || strcmp(a->engine, "left_out") == 0;
     output_printf("backup %llu of %s in %s/%s, %s\n", (unsigned long long)a->number, k->data,
-                  k->dir, a->tree, a->file_violations > 0 ? "incomplete" : "verified");
+                  k->dir, a->tree, incomplete ? "incomplete" : "verified");
     output_printf("position: %llu history events", (unsigned long long)a->events);
     if (!a->empty) {
         output_printf(", the last is %.36s", id);

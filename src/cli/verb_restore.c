@@ -139,7 +139,7 @@ static void report_incomplete(const struct restore_result *t, const char *data)
     }
     if (t->about.file_violations > 0) {
         output_error(VERB, "incomplete: this backup lacks files that were damaged or missing; "
-                           "`tallyman verify` names them, and an older backup may have them");
+                           "`tallyman verify` names them, and another backup may have them");
     }
     if (!lacks_decisions(t)) {
         return;

@@ -63,6 +63,7 @@ def test_bad_files_are_named_left_out_and_given_up(make_server, workdir):
     restored = tallyman("restore", str(place), "--data", str(workdir / "partial"), "--verify")
     assert restored.returncode == 4 and "this backup lacks files" in restored.stderr
     assert ", incomplete: " in restored.stdout and ", verified" not in restored.stdout
+    assert missing.id in restored.stderr and "tallyman backup:" not in restored.stderr
     assert (workdir / "partial/uploads" / good.id).read_bytes() == good.content
 
     assert "neither lost" in server.cli("park", "give-up", good.id, check=1).stderr

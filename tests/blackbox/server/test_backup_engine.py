@@ -112,6 +112,8 @@ def test_an_engine_that_does_not_answer_is_left_out_loudly_and_copied_without_a_
     report, words = backup(server, place, code=4)
     assert report["engine"] == "left_out" and "the engine's data is NOT in this backup" in words and "no server answers" not in words
     assert "Retry when the engine runs, or stop the server first. Remove engine/ only after a move" in words
+    plain = tallyman("backup", str(place), "--data", str(server.data), "--retry", "0")
+    assert plain.returncode == 4 and plain.stdout.splitlines()[0].endswith(", incomplete")
     restored = tallyman("restore", str(place), "--data", str(workdir / "without"))
     assert restored.returncode == 4 and "embedded engine are not in this backup" in restored.stderr
     assert ", incomplete: " in restored.stdout
