@@ -18,6 +18,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 
 RECEIPTS = 5000
 MIDDLE = "(SELECT id FROM events ORDER BY id LIMIT 1 OFFSET 40)"
@@ -123,6 +124,26 @@ def judge_server(programs, wrong, word):
     return None if good else f"{done.returncode}: {done.stdout}{done.stderr}"
 
 
+def judge_idle_timeout(programs):
+    """None if an open loop reconnects, without errors, after the server closes its idle connection."""
+    with Server(None) as server:
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        server.RequestHandlerClass.do_POST = close_after_first_response
+        done = run(programs / "capture_load", "--port", server.server_address[1], "--token", "t",
+                   "--uuid", "random", "--prefilled", 0, "--first", 0, "--conns", 1,
+                   "--seconds", 2.5, "--warmup", 0, "--rate", 50)
+        server.shutdown()
+    good = done.returncode == 0 and " errors=0 " in done.stdout and server.count > 1
+    return None if good else f"{done.returncode}: {done.stdout}{done.stderr}"
+
+
+def close_after_first_response(handler):
+    Handler.do_POST(handler)
+    if handler.server.count == 1:
+        time.sleep(0.3)  # the next request is due after a second
+        handler.close_connection = True
+
+
 def sound_database(programs, scratch):
     """(its file, what was acknowledged)."""
     directory = scratch / "plain"
@@ -150,6 +171,7 @@ def main():
             cases.append((fault, judge_database(programs, scratch, sound, loaded, sql, word)))
         for fault, (wrong, word) in {"a right server": (None, ""), **SERVER_FAULTS}.items():
             cases.append((fault, judge_server(programs, wrong, word)))
+        cases.append(("an idle connection is closed", judge_idle_timeout(programs)))
     for fault, trouble in cases:
         print(f"{'FAILED' if trouble else 'ok':6} {fault}" + (f"\n{trouble}" if trouble else ""))
     failed = sum(1 for _, trouble in cases if trouble)

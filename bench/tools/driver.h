@@ -168,6 +168,8 @@ static inline bool driver_begin(struct driver *d, struct driver_conn *c)
 /* Drops the connection and what it was waiting for, and opens a new one while time is left. */
 static inline void driver_break(struct driver *d, struct driver_conn *c, const char *why)
 {
+    bool was_idle = d->interval_ns != 0 && !c->waiting; /* so it is in d->idle already */
+
     d->result.errors++;
     d->broken++;
     if (d->broken == 1) {
@@ -184,6 +186,9 @@ static inline void driver_break(struct driver *d, struct driver_conn *c, const c
     }
     if (now_ns() < d->measure_to_ns) {
         driver_open(d, c);
+        if (was_idle) {
+            return;
+        }
         if (d->interval_ns != 0) {
             d->idle[d->idle_count++] = c;
         } else if (!driver_begin(d, c)) {
@@ -261,6 +266,12 @@ static inline void driver_readable(struct driver *d, struct driver_conn *c)
             if (errno != EAGAIN) {
                 driver_break(d, c, strerror(errno));
             }
+            return;
+        }
+        if (n == 0 && d->interval_ns != 0 && !c->waiting) {
+            /* An open loop leaves its spare connections unused, so servers time them out. */
+            close(c->fd);
+            driver_open(d, c);
             return;
         }
         if (n == 0) {
