@@ -5,6 +5,7 @@
 scripts/bench lists the settings, and bench/README.md describes the method.
 """
 
+import concurrent.futures
 import contextlib
 import os
 import pathlib
@@ -24,6 +25,7 @@ SMOKE = os.environ.get("SMOKE", "0") != "0"
 EVENTS = int(os.environ.get("EVENTS", 3000 if SMOKE else 30_000))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 5))
 RATE = int(os.environ.get("RATE", 1500))
+LEAD_SECONDS, STEADY_SECONDS = (1, 2) if SMOKE else (50, 100)  # of the step steady_writes
 MEANS = "clickhouse_us", "total_us", "writes_per_1000"
 
 
@@ -54,6 +56,7 @@ ALL_STEPS = {"plain": (Plan(), BROWSERS), "enriched": (Plan(enrich=True), BROWSE
              **{name: (plan, [STEADY]) for name, plan in REAL_SITES.items()},
              # All its servers share the cores, so it sustains about half the rate.
              "site_cluster": (REAL_SITES["site_cluster"], [STEADY._replace(rate=RATE // 2, share=0.5)]),
+             "steady_writes": (REAL_SITES["site_volume"], [STEADY._replace(rate=800)]),
              "site_burst": (REAL_SITES["site"], [BURST]), "site_cluster_burst": (REAL_SITES["site_cluster"], [BURST])}
 STEPS = os.environ.get("STEPS", " ".join(ALL_STEPS)).replace(",", " ").split()
 CONNS = [int(number) for number in os.environ.get("CONNS", "1 4 16 64 256").replace(",", " ").split()]
@@ -101,6 +104,24 @@ class Site:
         return {"accepted_per_s": result["events_per_s"], "wait_us": result["p50_us"], "p99_us": result["p99_us"],
                 "commits_per_s": commits_per_s, **costs, "total_us": sum(costs.values()), **disk}
 
+    def measure_steady_writes(self, load: Load) -> dict[str, float]:
+        """Counts in the middle of one long load, because a rested server inserts more often at first."""
+        server = self.installation.server
+        batch = statistics.fmean(map(int, load.batch.split("-")))
+        requests = int((LEAD_SECONDS + STEADY_SECONDS) * 1.03 * load.rate / batch)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            commits = server.count_commits()
+            sending = pool.submit(self.send, load, requests)
+            server.wait_until("the load begins", lambda: sending.done() or server.count_commits() > commits + 10)
+            time.sleep(LEAD_SECONDS)
+            writes, commits = self.write_operations(), server.count_commits()
+            time.sleep(STEADY_SECONDS)
+            writes, commits = self.write_operations() - writes, server.count_commits() - commits
+            rate = sending.result()["events_per_s"]
+        server.wait_until_delivered(pause=0.1)
+        thousands = rate * STEADY_SECONDS / 1000
+        return {"accepted_per_s": rate, "commits_per_1000": commits / thousands, "writes_per_1000": writes / thousands}
+
     def warm_up(self) -> None:
         """Grows the WAL and the caches."""
         if not SMOKE:
@@ -144,6 +165,18 @@ def compare(sites: dict[str, Site], load: Load, label: str) -> None:
     sys.stdout.flush()
 
 
+def compare_steady_writes(sites: dict[str, Site], load: Load, label: str) -> None:
+    """The builds run side by side, each on its own volume."""
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        results = dict(zip(sites, pool.map(lambda site: site.measure_steady_writes(load), sites.values())))
+    for name, figures in results.items():
+        print(label, name, *(f"{key}={value:.0f}" for key, value in figures.items()))
+    if "baseline" in sites:
+        ratio = results["this"]["writes_per_1000"] / results["baseline"]["writes_per_1000"]
+        print(label, f"ratio writes_per_1000={ratio:.2f}")
+    sys.stdout.flush()
+
+
 def run_step(build: pathlib.Path, programs: dict[str, str], step: str) -> None:
     plan, loads = ALL_STEPS[step]
     with contextlib.ExitStack() as stack:
@@ -152,7 +185,8 @@ def run_step(build: pathlib.Path, programs: dict[str, str], step: str) -> None:
             site.warm_up()
         for load in loads:
             if load.conns in CONNS:
-                compare(sites, load, f"{step} {load.label()}")
+                comparison = compare_steady_writes if step == "steady_writes" else compare
+                comparison(sites, load, f"{step} {load.label()}")
         for site in sites.values():
             site.installation.check_stored(site.accepted)
 
