@@ -168,7 +168,8 @@ def compare(sites: dict[str, Site], load: Load, label: str) -> None:
 def compare_steady_writes(sites: dict[str, Site], load: Load, label: str) -> None:
     """The builds run side by side, each on its own volume."""
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        results = dict(zip(sites, pool.map(lambda site: site.measure_steady_writes(load), sites.values())))
+        running = {name: pool.submit(site.measure_steady_writes, load) for name, site in sites.items()}
+    results = {name: future.result() for name, future in running.items()}
     for name, figures in results.items():
         print(label, name, *(f"{key}={value:.0f}" for key, value in figures.items()))
     if "baseline" in sites:
