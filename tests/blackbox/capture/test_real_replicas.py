@@ -1,11 +1,14 @@
 """Three real replicas behind a round-robin balancer, of which one dies during an insert."""
 import json
+import pathlib
+import re
 
 import pytest
 from both_engines import EAGER
 from clickhouse_relay import Relay
 from mutation_client import TABLE, edit_database
 from person_client import Persons, event
+from real_clickhouse import ROOT
 from replica_kit import NEEDS_REPLICAS, connect, replicas_fixture  # noqa: F401
 from shard_site import run_verify
 from waiting import wait_for
@@ -104,3 +107,30 @@ def test_session_rows_need_a_quorum_too(make_server, replicas):
     run_verify(client.server, check=0)
     others[0].sync()
     assert others[0].sql("SELECT sum(part_size) FROM tallyman.sessions_v1 WHERE is_state = 0") == "1"
+
+
+def test_a_part_without_a_quorum_recovers_its_events_as_the_manual_says(make_server, replicas):
+    client = connect(make_server, replicas)
+    *others, doomed = replicas
+    for each in others:
+        each.stop_fetches(TABLE)
+    with replicas.only(doomed):
+        count = send_event(client)
+        wait_for(lambda: doomed.sql(count) == "1")
+        doomed.kill()
+    for each in others:
+        each.start_fetches()
+    client.server.settle()
+    replicas.heal()
+    doomed.sql(f"TRUNCATE TABLE {TABLE} SETTINGS alter_sync = 2")  # the retry's copy is lost
+    client.server.cli("engine", "check", check=3)
+
+    manual = (ROOT / "docs/operations/lost-events.md").read_text()
+    listing, attach = re.findall(r"^(?:SELECT|ALTER) .*(?:detached_parts|ATTACH PART).*", manual, re.MULTILINE)
+    name, path = wait_for(lambda: doomed.sql(listing)).split("\t")
+    name = name.removeprefix("noquorum_")
+    pathlib.Path(path).rename(pathlib.Path(path).with_name(name))
+    doomed.sql(re.sub("'.*'", f"'{name}'", attach))
+    replicas.heal()
+    client.server.cli("wait", check=0)
+    assert replicas.each(count) == ["1"] * 3
