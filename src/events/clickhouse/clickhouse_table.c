@@ -321,7 +321,7 @@ bool clickhouse_inspect_table(struct clickhouse *c, const atomic_bool *cancel,
 static const struct problem_kind unsafe = {
     .code = "clickhouse_degraded",
     .title = "Events are delivered, but the check of ClickHouse's tables has a warning",
-    .remedy = "Correct what the detail names; see \"An existing table\" in "
+    .remedy = "Correct what the detail names; see the section on an existing table in "
               "docs/operations/clickhouse.md. The check is repeated about every minute."};
 
 #define FEW_REPLICAS "the tables have "
