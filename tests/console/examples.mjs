@@ -230,4 +230,13 @@ export function exampleTests() {
     }
     await page.keyboard.press('Escape');
   });
+
+  test('leaving a page while an error loads is not reported as a failure', async () => {
+    await page.route(/\/query$/, () => {}, { times: 1 });
+    const control = await column(1).getByRole('button').elementHandle();
+    await Promise.all([page.waitForRequest(/\/query$/), control.click()]);
+    await open('projects');
+    await page.waitForFunction((button) => !button.ariaBusy, control);
+    assert.equal(await page.getByRole('button', { name: 'Dismiss' }).count(), 0);
+  });
 }

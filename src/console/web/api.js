@@ -70,6 +70,7 @@ export async function request(
   const init = { method, headers, signal, body: text };
   const response = await fetchWithRetries(url, { ...init, credentials }).catch(() => null);
   if (!readOnly) forgetAll(); // a request that failed may have made its change too
+  if (!response) signal?.throwIfAborted();
   if (!response) throw new Error('The server did not respond. Check that it is running.');
   if (response.ok || response.status === allow) return response;
   const signingIn = path === SESSION && method === 'POST';

@@ -20,7 +20,8 @@ export function toast(text, failed) {
 /** Leaves the end of a session to the sign-in page, which explains it. @param {unknown} error */
 export function toastError(error) {
   const sessionEnded = !isShared && error instanceof Error && error.cause === 401;
-  if (!sessionEnded) toast(errorText(error), true);
+  const wasCancelled = error instanceof DOMException && error.name === 'AbortError';
+  if (!sessionEnded && !wasCancelled) toast(errorText(error), true);
 }
 
 /** @type {WeakSet<Element>} */
