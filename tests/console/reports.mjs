@@ -297,7 +297,7 @@ test('the list of projects loads the visitors of visible rows, one at a time', a
   requests = [];
   await open('projects');
   await shows(cell('fresh'), ['0No change']);
-  for (const [id, text] of Object.entries({ a1: '3↑ 50% from 2', a2: '–', a3: '–', a4: '≈ 1None before', a5: '–' })) await shows(cell(id), [text]);
+  for (const [id, text] of Object.entries({ a1: '3↑ 50% from 2', a2: '–', a3: '–', a4: '≈ 1None beforeCount exactly', a5: '–' })) await shows(cell(id), [text]);
   await cell('a3').getByTitle('the engine is starting').waitFor();
   await cell('a4').getByTitle('sample of 25%').waitFor();
   assert.deepEqual(requests.map(projectOf), ['site', 'fresh', 'a1', 'a2', 'a3', 'a4']);

@@ -25,13 +25,15 @@ async function send(key, batch) {
   await server.cli('wait');
 }
 
-// Reaches a control with Tab alone, and presses Enter.
-async function press(control) {
+async function tabTo(control) {
   await control.waitFor();
   for (let tabs = 0; !(await control.evaluate((element) => element === document.activeElement)); tabs++) {
     assert.ok(tabs < 100, 'the keyboard reaches the control');
     await page.keyboard.press('Tab');
   }
+}
+async function press(control) {
+  await tabTo(control);
   await page.keyboard.press('Enter');
 }
 const button = (name, within = page) => within.getByRole('button', { name, exact: true });
@@ -158,6 +160,19 @@ test('an approximate report is marked, and repeated once a minute while it is ol
   await other.close();
 });
 
+test('an approximate figure in Projects links to the exact report', async () => {
+  await page.route(TRAFFIC, async (route) => {
+    const json = await (await route.fetch({ timeout: HANG_MS })).json();
+    await route.fulfill({ json: { ...json, as_of: json.made_at } });
+  }, { times: 1 });
+  await arrive('projects');
+  await see(/^as of /, rows);
+  await audit('projects-approximate');
+  await press(rows.getByRole('link', { name: 'Count exactly' }));
+  await see('Counted exactly');
+  assert.deepEqual(bodies().map(({ days, approximate, exact }) => [days, approximate, exact]), [[7, true, undefined], [7, undefined, true]]);
+});
+
 test('a viewer gets an approximate report with a live count, but no exact report', async () => {
   const key = JSON.parse(await server.cli('key', 'create', 'shop', '--scopes', 'reports:read', '--json')).token;
   const { other, sent, showsReport } = await pageWithOldReports(`shared/${key}/traffic?days=3000`, [0]);
@@ -171,17 +186,21 @@ test('a viewer gets an approximate report with a live count, but no exact report
 test('Compare uses whole days, and a dash where the earlier list was cut', async () => {
   await arrive(`projects/shop?${WEEK}`);
   await visitors(3);
-  await choose('Compare', 'previous');
+  const compare = page.getByRole('combobox', { name: 'Compare' });
+  await tabTo(compare);
+  await page.keyboard.press('ArrowDown');
   await shows(card('Pages').locator('td'), ['/', '3', '↑ 50%', '3', '/docs', '1', '↓ 50%', '1', '/new', '1', 'New', '1']);
   assert.deepEqual(bodies().map(({ from, to }) => [from, to]), [['2025-03-24', '2025-03-30'], ['2025-03-17', '2025-03-23']]);
   assert.equal(await downloaded('Download pages CSV'),
     '\ufeff"value","visitors","count","earlier_visitors","change_percent"\n"/",3,3,2,50\n"/docs",1,1,2,-50\n"/new",1,1,0,\n');
   await audit('compare');
 
-  await choose('Compare', 'year');
+  await tabTo(compare);
+  await page.keyboard.press('ArrowDown');
   await shows(column(card('Pages'), 3), ['↓ 50%', '–', '–']);
   await see(/Mar 24\s–\s30, 2025 with Mar 25\s–\s31, 2024/);
   await see('↓ 50% from 6', page.locator('.metrics'));
+  await hasFocus(compare);
 
   for (const [period, days] of [['days=7', /Mar 24\s–\s30, 2025 with Mar 17\s–\s23, 2025/],
     ['from=2025-03-24&to=2025-04-05', /Mar 24\s–\s30, 2025 with Mar 17\s–\s23, 2025/],
@@ -207,6 +226,7 @@ test('the arrows step a period by its days or its months', async () => {
     ['days=28', 'days=28&to=2025-03-03', 'days=28&to=2025-02-03'],
     ['days=28&to=2025-03-28', 'days=28&to=2025-02-28', 'days=28&to=2025-01-31'],
     ['days=1', 'days=1&to=2025-03-30'],
+    ['compare=previous&days=7', 'compare=previous&days=7&to=2025-03-23'],
     ['range=month', 'from=2025-02-01&to=2025-02-28', 'from=2025-01-01&to=2025-01-31', 'from=2024-12-01&to=2024-12-31'],
     ['from=2024-10-01&to=2024-12-31', 'from=2024-07-01&to=2024-09-30'],
   ]) {
@@ -243,8 +263,10 @@ test('Details is sorted and searched by keyboard, and says when it has only the 
   await shows(dialog.locator('[aria-sort=ascending]'), ['Session length']);
   assert.deepEqual(await dialog.locator('.icon').evaluateAll((icons) => icons.map(({ dataset }) => dataset.flag)), ['🇨🇭', '🇩🇪', undefined]);
   await audit('details-sorted');
-  await dialog.getByRole('searchbox').fill('GERM');
+  await tabTo(dialog.getByRole('searchbox'));
+  await page.keyboard.type('GERM');
   await see('1 of 3 rows', dialog);
+  await hasFocus(dialog.getByRole('searchbox'));
   assert.equal(await dialog.getByText('Only the top').count(), 0);
   await press(button('Germany', dialog));
   await visitors(1);

@@ -98,8 +98,10 @@ function stepped(params, direction) {
     return { from: start, to: addDays(monthStart(start, months), -1) };
   }
   const days = (Date.parse(last) - Date.parse(first)) / DAY_MS + 1;
-  const to = addDays(last, direction * days);
-  return { days: String(days), to: to < today ? to : '' };
+  // With Compare, the last days end yesterday (compareFields).
+  const newest = params.get('compare') && days > 1 ? addDays(today, -1) : today;
+  const to = addDays(!from && last === today ? newest : last, direction * days);
+  return { days: String(days), to: to < newest ? to : '' };
 }
 
 /** @param {URLSearchParams} params @param {1 | -1} direction @param {import('./analysis.js').Update} update */

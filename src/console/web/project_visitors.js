@@ -45,15 +45,22 @@ function figure(id, week) {
   if (!current.views && !previous.views && (current.events || previous.events))
     return dash('This project has events, but no page views');
   const estimate = [asOf && 'Approximate.', sampleText(week)].filter(Boolean).join(' ');
-  const visitors = link(
-    `${estimate ? '≈ ' : ''}${fitted(current.visitors)}`,
-    `projects/${id}/traffic?days=${DAYS}`,
-  );
+  const traffic = `projects/${id}/traffic?days=${DAYS}`;
+  const visitors = link(`${estimate ? '≈ ' : ''}${fitted(current.visitors)}`, traffic);
   if (estimate) visitors.title = estimate;
   const days = current.series.map((/** @type {Json} */ day) => day.visitors);
   return [
     visitors,
-    div('', change('visitors', week), asOf && div('muted', timeAfter('as of', asOf))),
+    div(
+      '',
+      change('visitors', week),
+      estimate &&
+        div(
+          'muted',
+          asOf && [timeAfter('as of', asOf), '. '],
+          link('Count exactly', `${traffic}&exact=1`),
+        ),
+    ),
     sparkline('Visitors per day', days),
   ];
 }
