@@ -252,9 +252,7 @@ static int confirm_on_replicas(struct job *job, const struct deletion *deletion,
         (void)snprintf(d->failure, sizeof d->failure, "%.99s", e->text);
         script_recover(s); /* this is no outage */
     }
-    return err_set(e, ERR_ENGINE_UNAVAILABLE,
-                   "not every replica has finished deleting; see system.mutations on each: %s",
-                   d->failure);
+    return err_set(e, ERR_ENGINE_UNAVAILABLE, REPLICAS_UNFINISHED ": %s", d->failure);
 }
 
 static int delete_on_shard(struct job *job, const struct deletion *deletion, struct err *e)

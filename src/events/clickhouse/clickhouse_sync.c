@@ -16,6 +16,7 @@
 
 #define FIRST_MS_MIN 1000u
 #define FIRST_MS_MAX 16000u
+#define LIMIT_MS_MAX 50000u /* an insert gives a majority no longer */
 #define SAME_MS      10000u /* a replica that has just synced may fall this far behind */
 #define AT_ONCE_MS   1500u
 #define RESPONSE_MS  500u   /* more for our own limit, so that ClickHouse's comes first */
@@ -283,7 +284,7 @@ static bool sync_any(struct sync *sync)
             continue;
         }
         failures = 0;
-        limit_ms += limit_ms / 2;
+        limit_ms = MIN(limit_ms + limit_ms / 2, LIMIT_MS_MAX);
         note_lag(sync, "no replica has", waited_ms);
         report(sync, waited_ms >= REPORT_MS);
     } while (waited_ms < patience_ms && failures < FAILURES_MAX &&

@@ -17,6 +17,10 @@
 #include "events/schema/events_schema.h"
 
 #define SCRIPT_SLOW_MS 3600000u
+/* After a replica has died during an insert, the others' mutations can wait for its part. */
+#define REPLICAS_UNFINISHED                                                                  \
+    "not every replica has finished deleting; see system.mutations on each, and run SYSTEM " \
+    "RESTART REPLICA if it waits for a part that none has"
 
 /* ClickHouse compiles an expression that it has seen three times, which takes longer than most
  * statements of a job. */

@@ -134,3 +134,26 @@ def test_a_part_without_a_quorum_recovers_its_events_as_the_manual_says(make_ser
     replicas.heal()
     client.server.cli("wait", check=0)
     assert replicas.each(count) == ["1"] * 3
+
+
+def test_a_repair_does_not_wait_for_the_session_rows_of_a_dead_replica(make_server, replicas):
+    """ClickHouse gives up that part, but the later mutations of its partition never count as finished."""
+    client, ann = connect(make_server, replicas, env=EAGER), event("ann", "$pageview")
+    *others, doomed = replicas
+    for each in others:
+        each.stop_fetches("tallyman.sessions_v1")
+    with replicas.only(doomed):
+        client.send(ann)
+        wait_for(lambda: doomed.sql("SELECT count() FROM tallyman.sessions_v1") != "0")
+        # The first state passes, and the project's first parts do not.
+        others[0].start_fetches()
+        wait_for(lambda: others[0].sql("SELECT count() FROM tallyman.sessions_v1") != "0")
+        others[0].stop_fetches("tallyman.sessions_v1")
+        wait_for(lambda: doomed.sql("SELECT count() FROM tallyman.sessions_v1 WHERE is_state = 0") != "0")
+        doomed.kill()
+    for each in others:
+        each.start_fetches()
+    client.server.settle()
+    client.change(ann, event="corrected")
+    client.server.settle()
+    run_verify(client.server, check=0)

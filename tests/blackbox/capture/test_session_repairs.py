@@ -187,9 +187,11 @@ def test_a_mutation_of_the_events_does_not_plan_every_project(relayed):
 
 
 def test_a_stopped_replica_holds_up_only_a_physical_erasure(relayed, clickhouse):
-    stopped, deletions = [True], []
+    stopped, deletions, repairs = [True], [], []
 
     def replicate(parameters, body):
+        if body.startswith(b"ALTER TABLE tallyman.sessions_v1 DELETE IN PARTITION"):
+            repairs.append(body)
         if body.startswith(b"ALTER TABLE tallyman.sessions_v1") and body.endswith(b"mutations_sync = 2") and stopped:
             deletions.append(body)
             assert forward(clickhouse, "/", {}, body)[0] == 200
@@ -205,7 +207,7 @@ def test_a_stopped_replica_holds_up_only_a_physical_erasure(relayed, clickhouse)
     site.server.settle()
     other.send(view("ann", 100))
     assert (stored_events(site), stored_events(other)) == (2, 1)
-    assert len(deletions) == 1 and b"IN PARTITION" in deletions[0]
+    assert (len(repairs), deletions) == (1, [])
     versions = stored_versions(other)
     erasure = site.call("erase-user", "user-erasures", 202, {"user": "bob", "physical": True})["erasure_id"]
     wait_for(lambda: any(b"WHERE 0" in body for body in deletions))

@@ -17,6 +17,9 @@
 #define SLICE_ROWS  "10000" /* a repair replaces about this many events for each change */
 #define QUIET_MS    "3000"
 #define VALUE_BYTES 512
+#define POLL_MS_MIN 20
+#define POLL_MS_MAX 1000
+#define CONFIRM_MS  120000u
 #define START_MS    200u
 #define ROUND_ROWS  2000u /* new events that start a round */
 #define ROUND_REST  20u   /* times as long as the search for a project took */
@@ -128,14 +131,32 @@ static void drop_repair_table(struct build *b)
     }
 }
 
+/* Waits until the rows are gone from one replica. Until another has caught up, its count of parts
+ * is wrong, so no report reads them. The mutation itself may never count as finished: it can wait
+ * for the part of an insert whose replica has died. */
+static void delete_on_replicas(struct build *b)
+{
+    uint64_t until_ns = os_clock_mono_ns() + SCRIPT_SLOW_MS * NS_PER_MS;
+
+    run_on_partition(b, "{{delete on replicas}}");
+    for (int pause_ms = POLL_MS_MIN; !b->s->failed; pause_ms = MIN(2 * pause_ms, POLL_MS_MAX)) {
+        (void)os_poll(NULL, 0, pause_ms);
+        run_on_partition(b, "{{obsolete rows}}");
+        if (script_column(b->s, "n") == 0) {
+            return;
+        }
+        if (os_clock_mono_ns() >= until_ns) {
+            script_fail(b->s, "ClickHouse has not finished deleting from " SESSIONS_TABLE);
+        }
+    }
+}
+
 static void delete_in_partition(struct build *b)
 {
     struct query_table *t = table_of(b->s);
 
     if (is_replicated(b->s)) {
-        /* ClickHouse waits for one replica. Until another has caught up, its count of parts is
-         * wrong, so no report reads them. */
-        run_on_partition(b, "{{delete on replicas}}");
+        delete_on_replicas(b);
     } else if (script_lock(b->s, &t->copying)) { /* or a deleted project's rows could return */
         run_on_partition(b, "{{create repair table}}");
         run_on_partition(b, "{{fill repair table}}");
@@ -385,6 +406,16 @@ bool session_table_update(struct script *s, bool has_view)
     return t->events.changed && w->exists;
 }
 
+static void confirm_on_replicas(struct script *s)
+{
+    s->timeout_ms = CONFIRM_MS;
+    if (!s->failed && !run(&(struct build){.s = s}, "{{confirm on replicas}}", NULL) &&
+        s->result.verdict == SINK_UNKNOWN && s->hold == HOLD_NONE) {
+        script_recover(s);
+        script_fail(s, REPLICAS_UNFINISHED);
+    }
+}
+
 static void repair_shard(struct script *s, const struct buf *scope, bool expired)
 {
     struct query_table *t = table_of(s);
@@ -402,7 +433,7 @@ static void repair_shard(struct script *s, const struct buf *scope, bool expired
             script_unlock(&t->maintenance);
         }
         if (!expired && is_replicated(s)) { /* the table's job must not wait for all of them */
-            run(&(struct build){.s = s}, "{{confirm on replicas}}", NULL);
+            confirm_on_replicas(s);
         }
         s->timeout_ms = 0;
     }

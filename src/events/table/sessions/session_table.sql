@@ -246,7 +246,9 @@ ORDER BY value LIMIT 1
 
 -- name: delete on replicas
 ALTER TABLE tallyman.sessions_v1 DELETE IN PARTITION ID '{{partition}}' WHERE {{obsolete}}
-SETTINGS mutations_sync = 1
+SETTINGS mutations_sync = 0
+-- name: obsolete rows
+SELECT count() AS n FROM tallyman.sessions_v1 WHERE {{obsolete}} AND _partition_id = '{{partition}}'
 -- name: confirm on replicas
 ALTER TABLE tallyman.sessions_v1 DELETE WHERE 0 SETTINGS mutations_sync = 2
 
