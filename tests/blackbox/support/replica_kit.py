@@ -4,7 +4,7 @@ from real_replicas import SUPPORTED, RealReplicas
 from shard_site import Site
 
 ON_X86 = pytest.mark.skipif(not SUPPORTED, reason="the patch of the engine library is for x86-64")
-NEEDS_REPLICAS = [pytest.mark.integration, ON_X86]
+NEEDS_REPLICAS = [pytest.mark.integration, pytest.mark.costly, ON_X86]
 
 
 @pytest.fixture(name="replicas")
