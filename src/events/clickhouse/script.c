@@ -35,21 +35,43 @@ static bool holds_only_rows(struct slice body)
     return body.len == 0;
 }
 
-static void await_confirmed_parts(const struct clickhouse_options *all)
+/* A replica that has lost Keeper learns of no new part, so it reports no delay. */
+#define BLIND_REPLICAS                                                                            \
+    "SELECT count() AS n FROM clusterAllReplicas('%s', system.replicas) WHERE database = "        \
+    "'" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "' AND is_readonly AND absolute_delay = 0" \
+    " SETTINGS skip_unavailable_shards = 1"
+
+/* False, with s->result, if a statement on all shards could read a replica that lacks rows. */
+static bool await_confirmed_parts(struct script *s)
 {
     uint64_t until_ns = 0, now_ns = os_clock_mono_ns();
 
-    for (unsigned i = 0; i < shard_count(all); i++) {
-        const struct events_table *table = shard_at(all, i)->table;
+    for (unsigned i = 0; i < shard_count(s->target); i++) {
+        const struct events_table *table = shard_at(s->target, i)->table;
         uint64_t inserted_ns = table != NULL ? table->replicated_insert_ns : 0;
 
         if (inserted_ns != 0) {
             until_ns = MAX(until_ns, inserted_ns + CONFIRMED_AGE_NS);
         }
     }
+    if (until_ns == 0) {
+        return true; /* no shard has replicas */
+    }
     if (until_ns > now_ns) {
         (void)os_poll(NULL, 0, (int)((until_ns - now_ns) / NS_PER_MS));
     }
+    struct script check = {
+        .target = shard_at(s->target, 0), .cancel = s->cancel, .skip_table_check = true};
+    if (script_count(&check, BLIND_REPLICAS, s->target->shards->cluster) != 0) {
+        check.failed = true;
+        check.result = (struct sink_result){
+            .verdict = SINK_RETRY,
+            .code = CODE_TABLE_IS_READ_ONLY,
+            .text = "a replica has lost Keeper, and could give old rows; reconnect or stop it"};
+    }
+    script_end(&check);
+    s->result = check.result;
+    return !check.failed;
 }
 
 struct insert {
@@ -63,6 +85,10 @@ static void execute(struct script *s, const struct insert *insert)
     struct clickhouse *c = s->connection;
     struct buf query = {0}, body = {0};
 
+    if (spans_shards(s->target) && clickhouse_needs_sync(buf_slice(&s->sql)) &&
+        !await_confirmed_parts(s)) {
+        return;
+    }
     if (c->replicated && s->replica == REPLICA_ANY) {
         c->session[0] = '\0';
     }
@@ -72,9 +98,6 @@ static void execute(struct script *s, const struct insert *insert)
         struct buf sql = {.failed = s->sql.failed};
 
         ensure(insert == NULL);
-        if (clickhouse_needs_sync(buf_slice(&s->sql))) {
-            await_confirmed_parts(s->target);
-        }
         buf_put_cstr(&query, SHARDS_SETTINGS);
         shards_put_statement(&sql, buf_slice(&s->sql), s->target->shards->cluster);
         buf_free(&s->sql);

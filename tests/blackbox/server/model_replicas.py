@@ -124,6 +124,7 @@ class ReplicaRun(Run):
 
     def cut_replica_from_keeper(self, project, user):
         self.begin_fault("has lost ZooKeeper", project, user)
+        self.has_keeper = len(self.shards) == 1  # Reads of all shards wait for it.
 
     def restart_replica(self, project, user):
         self.begin_fault("is dead", project, user)
