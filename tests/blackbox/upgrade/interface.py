@@ -9,6 +9,12 @@ from contract import Contract
 
 FIXED = ("method", "path", "x-access", "x-scopes")
 
+# A response lacks these only if its request has `lists`, which no earlier client sends.
+# test_traffic_lists.py checks that.
+TRAFFIC_LISTS = ("pages referrers sources mediums campaigns countries devices browsers events operating_systems "
+                 "channels hosts entry_pages exit_pages").split()
+WITHOUT_LISTS = [f"200.{parent}{name}" for parent in ("", "list_sizes.") for name in TRAFFIC_LISTS]
+
 
 def schema_facts(schema, name, is_request):
     """Yield (field, facts) for a schema and its members. A compatible change removes no fact."""
@@ -49,7 +55,11 @@ def describe(operation):
 
 
 def operations(server):
-    return {name: describe(operation) for name, operation in Contract(server).operations.items()}
+    described = {name: describe(operation) for name, operation in Contract(server).operations.items()}
+    traffic = described.get("get-traffic", {"request": {}})
+    for field in WITHOUT_LISTS if "body.lists" in traffic["request"] else ():
+        traffic["response"][field].append("always")
+    return described
 
 
 def operation_changes(old, new, later_scopes):
