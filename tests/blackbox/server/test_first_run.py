@@ -22,7 +22,7 @@ ONE_RECORD = """echo '{"stream":"log","record_key":"1","kind":"install","payload
 
 class Checkout:
     def __init__(self, path):
-        self.path, self.shown = path, ""
+        self.path, self.shown, self.inherited = path, "", set(INHERITED)
         for folder in ("scripts", "examples", "src", "build/bench"):
             (path / folder).mkdir(parents=True)
         for name in COPIED:
@@ -36,6 +36,11 @@ class Checkout:
 
     def make(self, command):
         (self.path / "Makefile").write_text(f"all:\n\t@{command.replace('$', '$$')}\n")
+
+    def download_engine(self, command):
+        """With a library of its own, scripts/run would download none."""
+        self.inherited.remove("TALLYMAN_ENGINE_LIBRARY")
+        self.script("scripts/engine", command)
 
     def script(self, name, command):
         (self.path / name).unlink(missing_ok=True)
@@ -58,7 +63,7 @@ class Checkout:
     def start(self, *args, **env):
         self.keyboard, terminal = pty.openpty()
         self.shown = ""
-        env = {**{name: os.environ[name] for name in INHERITED & os.environ.keys()},
+        env = {**{name: os.environ[name] for name in self.inherited & os.environ.keys()},
                "LISTEN": f"127.0.0.1:{free_port()}", **env}
         self.process = subprocess.Popen(["env", "--default-signal", "setsid", "--ctty", "scripts/run", *args],
                                         cwd=self.path, env=env, stdin=terminal, stdout=terminal, stderr=terminal)
@@ -151,14 +156,14 @@ def test_make_run_passes_ccache_to_the_build(checkout, args, cached):
 
 
 def test_a_failed_download_of_the_engine_names_its_cause_and_remedy(checkout):
-    checkout.script("scripts/engine", OFFLINE)
+    checkout.download_engine(OFFLINE)
     checkout.start()
     assert checkout.end() == 1
     assert "no network" in checkout.shown and "ENGINE=0 make run" in checkout.shown
 
 
 def test_a_failed_build_ends_the_downloads(checkout):
-    checkout.script("scripts/engine", ENDLESS)
+    checkout.download_engine(ENDLESS)
     checkout.make("echo 'a compiler error'; false")
     checkout.start()
     assert checkout.end() == 1 and "a compiler error" in checkout.shown
@@ -167,7 +172,7 @@ def test_a_failed_build_ends_the_downloads(checkout):
 @pytest.mark.parametrize("build, progress", [(ENDLESS, "Compiling: 0 of"), ("true", "Waiting for the downloads")],
                          ids=["build", "downloads"])
 def test_long_steps_show_progress_and_ctrl_c_ends_them(checkout, build, progress):
-    checkout.script("scripts/engine", ENDLESS)
+    checkout.download_engine(ENDLESS)
     checkout.script("scripts/sdk", ENDLESS)
     checkout.make(build)
     checkout.start()
