@@ -516,6 +516,8 @@ def test_L14_out_of_descriptors_in_accept(world, error):
     server = world.make()
     world.append()
     wire = Wire(server)
+    wire.post(json.dumps(batch("accepted")).encode())
+    assert wire.answer()[0] == 200  # otherwise this connection could still be waiting for accept
     begun = time.monotonic()
     with world.attached(f"accept4:error={error}") as fault:
         late = Wire(server)  # the kernel completes the connection; nobody takes it
