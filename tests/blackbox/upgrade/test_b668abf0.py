@@ -52,10 +52,18 @@ def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgra
     upgraded.cli("verify", "--chain", check=0)
 
 
+@pytest.fixture
+def bucket(minio):
+    """Each release's data directory knows its bucket by the same name."""
+    created = minio.bucket("backups")
+    yield created
+    for key in [*created.keys(), ""]:
+        created.delete(key)
+
+
 @pytest.mark.costly
 @pytest.mark.parametrize("upgraded", ["data"], indirect=True)
-def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, released, minio, proxy, workdir):
-    bucket = minio.bucket("backups")  # the data directory knows its bucket by name
+def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, released, minio, bucket, proxy, workdir):
     support.load_bucket(bucket, workdir)
     options = bucket_options(minio, bucket, workdir)
     support.wait_for_engine(upgraded.start())
