@@ -27,6 +27,12 @@ def preallocated_bytes(site):
     return (site.server.data / "reserve/space").stat().st_blocks * 512 + 2 * MIB
 
 
+def limit_inodes(site):
+    """Waits until the reserve holds its sixteenth of them, because that changes how many an upload must leave free."""
+    assert run("mount", "-o", "remount,nr_inodes=800", str(site.disk)).returncode == 0
+    wait_for((site.server.data / f"reserve/inode-{800 // 16 - 1}").exists)
+
+
 def restart(site, *args):
     site.server.stop()
     site.server.args += args
@@ -110,7 +116,7 @@ def test_an_unmounted_destination_takes_no_room_from_backups_or_uploads(site):
 def test_inodes_are_reserved_too(site):
     project, ids = site.project(), []
     site.leave(60)
-    assert run("mount", "-o", "remount,nr_inodes=800", str(site.disk)).returncode == 0
+    limit_inodes(site)
     for number in range(os.statvfs(site.disk).f_favail - 250):
         (site.disk / str(number)).touch()
     while id := site.upload(project, 0.001):
@@ -245,7 +251,7 @@ def test_the_status_names_a_remainder_that_blocks_uploads_and_its_remedy_works(s
 def test_a_remainder_that_holds_the_last_inodes_is_sent_early(site):
     project = site.project(*merging(), "--retention", "1s", local=False)
     site.leave(60)
-    assert run("mount", "-o", "remount,nr_inodes=800", str(site.disk)).returncode == 0
+    limit_inodes(site)
     site.cli("sinks", "resume")
     ids = [site.upload(project, 0.001) for _ in range(10)]
     wait_for(lambda: site.status()["disk"]["file_reserve_bytes"] < 65536, "the files to count as one package")
