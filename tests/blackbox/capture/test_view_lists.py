@@ -41,7 +41,7 @@ class Event(NamedTuple):
 
 
 @pytest.fixture(scope="module", params=["embedded", *(
-    pytest.param(engine, marks=pytest.mark.slow) for engine in ("unstored", "external", "shards"))])
+    pytest.param(engine, marks=pytest.mark.slow) for engine in ("unstored", "external", "shards", "replicas"))])
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
     with serving(engine, "--query-table", "on", env=env) as server:
@@ -180,7 +180,7 @@ def test_the_lists_equal_an_independent_count(server, session_ids):
     # A project's size is the sum of part_size, which these lists do not read. It chooses the statement and the sample.
     def inflate(factor):
         site.sql(f"ALTER TABLE {STORED} UPDATE part_size = length(offsets) * {factor} "
-                 f"WHERE project = '{site.name}' AND is_state = 0 SETTINGS mutations_sync = 1")
+                 f"WHERE project = '{site.name}' AND is_state = 0 SETTINGS mutations_sync = 2")
 
     filters = {"page": "/", "country": "DE"}
     assert stored_events(site) == len(events)

@@ -151,6 +151,14 @@ def test_a_session_across_midnight_counts_twice_and_another_zone_goes_by_its_sta
     assert {point["start"]: point["views"] for point in series if point["views"]} == {"2025-03-25": 2, "2025-03-27": 2}
 
 
+def test_sessions_without_an_id_on_different_days_are_not_taken_for_one(server):
+    site = server.sites.pop()
+    site.send(*(view("ann", time, path, event, **{"$session_id": None}) for time, path, event in (
+        ("04-01T10:00", "/pricing", "$pageview"), ("04-02T10:00", "/", "$pageview"), ("04-03T10:00", "", "signup"))))
+    assert site.check(filters={"page": "/pricing"})["events"] == []
+    assert site.check(filters={"page": "/"})["events"] == [{"value": "signup", "visitors": 1, "count": 1}]
+
+
 def test_a_running_period_is_compared_up_to_the_same_time(server):
     site, now = server.sites.pop(), dt.datetime.now(dt.UTC)
     site.send(view("ann", "03-25T10:00"),
@@ -264,8 +272,9 @@ def test_it_gives_way_on_a_full_disk(small_disk, make_server):  # noqa: F811
 
 
 @slow
-def test_shards_get_the_exact_report():
-    with serving("shards", "--query-table", "on", env=EAGER) as server:
+@pytest.mark.parametrize("engine", ["shards", "replicas"])
+def test_shards_and_replicas_get_the_exact_report(engine):
+    with serving(engine, "--query-table", "on", env=EAGER) as server:
         site = Site(server)
         server.allow_queries()
         site.send(view("ann", "03-25T10:00"), view("bob", "03-26T10:00"))

@@ -8,6 +8,7 @@ from capture_kit import environment
 from capture_world import Far
 from conftest import SCRATCH, Server, free_port
 from real_clickhouse import RealClickHouse
+from real_replicas import SUPPORTED, RealReplicas
 from real_shards import RealShards
 
 EAGER = {"TALLYMAN_SESSIONS_EAGER": "1"}  # stores sessions however few events there are
@@ -33,7 +34,7 @@ class EngineServer(Server):
 
 @contextlib.contextmanager
 def serving(engine, *flags, env=None, shards=2):
-    """`engine` is "embedded", "external" or "shards"."""
+    """`engine` is "embedded", "external", "shards" or "replicas"."""
     with contextlib.ExitStack() as stack:
         path = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
         server = EngineServer(path / "data", *flags, env=environment() | (env or {}))
@@ -43,5 +44,10 @@ def serving(engine, *flags, env=None, shards=2):
         if engine == "shards":
             server.clickhouse = stack.enter_context(RealShards(path / "engine", shards, free_port))
             server.args += [*server.clickhouse.flags, "--clickhouse-readers", "file"]
+        if engine == "replicas":
+            if not SUPPORTED:
+                pytest.skip("real replicas need x86-64")
+            server.clickhouse = stack.enter_context(RealReplicas(path / "engine")).create_tables()
+            server.args += ["--clickhouse-url", server.clickhouse.url, "--clickhouse-readers", "file"]
         stack.callback(server.stop)
         yield server.start()

@@ -203,6 +203,22 @@ class RealReplicas(list):
         yield
         end()
 
+    def install_readers(self, server):
+        self.install(server.cli("clickhouse", "readers", check=0).stdout)
+
+    def install(self, users_file):
+        """This build of ClickHouse reads the file only when it starts."""
+        for each in self:
+            each.write("users.d", users_file)
+            each.kill()
+        in_parallel(Replica.start, self)
+        self.heal()
+
+    def sql(self, statement):
+        """Runs a statement on the first replica, once it has every row."""
+        self[0].sync()
+        return self[0].sql(statement)
+
     def each(self, statement):
         """Runs a statement on every replica, and returns the outputs."""
         return [each.sql(statement) for each in self]

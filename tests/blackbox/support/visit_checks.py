@@ -15,6 +15,14 @@ def figures(report):
     return {name: value for name, value in report.items() if name not in ("made_at", "delivery", "as_of")}
 
 
+def compared(report, exact):
+    """Returns `report` if it has the figures of `exact`."""
+    ours, theirs = figures(report), figures(exact)
+    assert ours == theirs, {name: (ours.get(name), theirs.get(name)) for name in ours | theirs
+                            if ours.get(name) != theirs.get(name)}
+    return report
+
+
 def view(user, time, path="/", event="$pageview", **properties):
     return {"event": event, "distinct_id": user, "uuid": str(uuid.uuid4()), "timestamp": f"2025-{time}:00Z",
             "properties": {"$pathname": path, "$session_id": f"of {user}", **properties}}
@@ -49,15 +57,11 @@ class Site(Client):
                         lambda: self.server.log)
 
     def check(self, **request):
-        report = self.approximate(**request)
-        assert figures(report) == figures(self.traffic(**request))
-        return report
+        return compared(self.approximate(**request), self.traffic(**request))
 
     def check_at_once(self, **request):
         """Whichever table the report reads."""
-        report = self.traffic(approximate=True, **request)
-        assert figures(report) == figures(self.traffic(**request))
-        return report
+        return compared(self.traffic(approximate=True, **request), self.traffic(**request))
 
     def parts(self):
         """The names of the ClickHouse parts by day, which change when a day is rebuilt."""

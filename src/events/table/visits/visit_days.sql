@@ -130,7 +130,8 @@ SETTINGS {{settings}}
 CREATE TABLE tallyman.visits_v1_staging AS tallyman.visits_v1
 
 -- It follows `tracked` and `all_sessions` of traffic.sql. A part belongs to one day in every time zone, so no event is
--- lost or counted twice. The links are a scalar, so that they are read once.
+-- lost or counted twice. The links are a scalar, so that they are read once. `opened` is 0 for each day's first session
+-- without an ID, so the day is part of such a session's key.
 -- name: stage day
 INSERT INTO tallyman.visits_v1_staging
 WITH
@@ -162,7 +163,7 @@ FROM (
   FROM (
     SELECT any(actor) AS who, NOT any(nobody) AS is_somebody, max(by_person > 0 AND NOT nobody) AS is_person,
       {{session figures}},
-      any(if(timed, stream + intHash64(opened), session_key)) AS shared_key,
+      any(if(timed, cityHash64(stream, opened, toDate({{first day}})), session_key)) AS shared_key,
       sum(part_size) AS size,
       argMinIf(toString(origins), by_beginning, viewed) AS first_origins,
       groupArrayArrayIf(pages, viewed) AS seen,
