@@ -2,7 +2,7 @@
 -- traffic.sql. It has a SELECT for the totals, one for each list of views or events, and one for all other lists.
 --
 -- The WITH clause so far has the periods, and the days from `first_stored` to `last_stored` that may be read.
--- One person in `share` has at least `least_level`.
+-- One person in `share` has at least `least_level`. Visitors are counted with arrayUniq, which is faster than uniqExact.
 
 -- name: opening
 toDateTime(earlier_day, zone) AS earlier_since{{for filters}}
@@ -54,8 +54,8 @@ level >= least_level AND day BETWEEN toDate(earlier_since, zone_of_days) AND toD
 
 -- k is 0 for a period's totals.
 -- name: totals
-SELECT recent, k, uniqExactIf(who, passing > 0) AS people, sum(passing) AS amounts, countIf(passing > 0) AS visits,
-  uniqExactIf(who, is_person) AS senders, sum(size) AS sizes, sum(bounced) AS bounces,
+SELECT recent, k, arrayUniq(groupArrayIf(who, passing > 0)) AS people, sum(passing) AS amounts, countIf(passing > 0) AS visits,
+  arrayUniq(groupArrayIf(who, is_person)) AS senders, sum(size) AS sizes, sum(bounced) AS bounces,
   sumIf(seconds, passing > 0) AS durations, max(who = cityHash64('$posthog_cookieless')) AS has_shared_id
 FROM (
   SELECT start >= since AS recent, interval_of(start, if(recent, first_day, earlier_day)) + 1 AS k,
@@ -64,7 +64,6 @@ FROM (
 GROUP BY GROUPING SETS ((recent), (recent, k))
 
 -- These lists read and filter the visits once. In each grouping set, the other lists' items are empty.
--- arrayUniq of an array is faster than uniqExact.
 -- name: and lists of visits
 UNION ALL
 SELECT pair.1, pair.2, 0, people, if(endsWith(pair.1, '_pages'), visits, passing_sum) AS amounts, visits, 0, 0, bounces,

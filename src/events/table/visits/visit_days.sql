@@ -5,6 +5,7 @@
 -- `level >= n` selects one person in 2^n. `links_version` is that of the newest link between IDs when the day was built.
 --
 -- A day is one ClickHouse part, so it is whole or missing. No number of broken parts keeps a server from starting.
+-- Its granules are large, because each one repeats the dictionaries of its columns.
 -- name: create table
 CREATE TABLE IF NOT EXISTS tallyman.visits_v1 (
   project LowCardinality(String),
@@ -40,8 +41,8 @@ CREATE TABLE IF NOT EXISTS tallyman.visits_v1 (
 ENGINE = MergeTree()
 PARTITION BY (cityHash64(project), day)
 ORDER BY (project, level, start)
-SETTINGS fsync_after_insert = 1, fsync_part_directory = 1, old_parts_lifetime = 1, remove_empty_parts = 1,
-  max_suspicious_broken_parts = 1000000, max_suspicious_broken_parts_bytes = 1000000000000000
+SETTINGS index_granularity = 32768, fsync_after_insert = 1, fsync_part_directory = 1, old_parts_lifetime = 1,
+  remove_empty_parts = 1, max_suspicious_broken_parts = 1000000, max_suspicious_broken_parts_bytes = 1000000000000000
 
 -- Indexes are hidden as in the other views (views.h).
 -- name: create view
