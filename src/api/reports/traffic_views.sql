@@ -26,8 +26,7 @@ all_steps AS (
   FROM (
     SELECT sender, session_key, timed, viewed, site, began AS part_began, names, pages, offsets
     FROM {{parts and excluded ones}}
-    WHERE {{in the period}} AND device_type != '$crawler' AND (viewed OR has(names, '$pageleave'))
-      AND {{session has the page}}) AS p
+    WHERE {{in the period}} AND device_type != '$crawler' AND {{part has steps}} AND {{session has the page}}) AS p
   LEFT ANY JOIN links USING (sender)
   ARRAY JOIN names AS name, pages AS page, offsets AS delay
   WHERE (viewed OR (name = '$pageleave' AND is_kept)) AND (share = 1 OR actor % share = 0) AND {{profile is kept}}),
@@ -42,6 +41,9 @@ page_names AS (
   SELECT {{key of the page}} AS page_key, page_group(page) AS page_name
   FROM (SELECT DISTINCT arrayJoin(pages) AS page FROM {{parts and excluded ones}} WHERE viewed AND {{in the period}})),
 
+-- Only page_times needs the $pageleave events.
+-- name: views or leaves
+(viewed OR has(names, '$pageleave'))
 -- name: key of the page
 bitShiftRight(cityHash64(page_group(page)), 2)
 -- name: in the period
