@@ -264,8 +264,12 @@ test('Details is sorted and searched by keyboard, and says when it has only the 
   assert.deepEqual(await dialog.locator('.icon').evaluateAll((icons) => icons.map(({ dataset }) => dataset.flag)), ['🇨🇭', '🇩🇪', undefined]);
   await audit('details-sorted');
   await tabTo(dialog.getByRole('searchbox'));
-  await page.keyboard.type('GERM');
+  await page.keyboard.type('GERMS');
+  await see('0 of 3 rows', dialog);
+  assert.equal(await dialog.getByRole('button', { name: 'CSV' }).count(), 0);
+  await page.keyboard.press('Backspace');
   await see('1 of 3 rows', dialog);
+  assert.equal(await dialog.getByRole('button', { name: 'CSV' }).count(), 1);
   await hasFocus(dialog.getByRole('searchbox'));
   assert.equal(await dialog.getByText('Only the top').count(), 0);
   await press(button('Germany', dialog));

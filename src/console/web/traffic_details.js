@@ -49,6 +49,7 @@ export function openDetails(title, ranking, total, ...notes) {
     autocapitalize: 'off',
     oninput: draw,
   });
+  const csv = csvButton(`${title.toLowerCase()} details`, async () => shown);
 
   /** @param {string} field */
   function sortBy(field) {
@@ -72,6 +73,7 @@ export function openDetails(title, ranking, total, ...notes) {
     );
     shown = order ? sorted(matches, filter, order) : matches;
     redraw(table, rankingTable(ranking, shown, sortingCell));
+    if (csv) csv.hidden = shown.length === 0;
     replace(found, `${text ? `${number(shown.length)} of ` : ''}${count(rows.length, 'row')}`);
   }
 
@@ -89,7 +91,7 @@ export function openDetails(title, ranking, total, ...notes) {
       table,
       ...notes,
     ),
-    csvButton(`${title.toLowerCase()} details`, async () => shown),
+    csv,
   );
   return { closed: whileOpen(dialog), draw };
 }
