@@ -20,6 +20,7 @@ from typing import Any
 
 from bench.peers.engine_server import Server, data_directory, serve
 from bench.peers.external_server import clickhouse_beside
+from bench.workloads import questions, report_lists
 from bench.workloads.delivery import LIMITS, delivered
 from tests.blackbox.support.ports import free_port
 from tests.blackbox.support.real_minio import Minio
@@ -131,6 +132,14 @@ def time_faults(build: pathlib.Path, replicas: RealReplicas, folder: pathlib.Pat
         replicas.heal()
 
 
+def measure_lists(build: pathlib.Path, replicas: RealReplicas) -> None:
+    with serve_on(build, replicas, "--clickhouse-readers", "file") as server:
+        replicas.install(subprocess.check_output([build / "tallyman", "clickhouse", "readers", "--data", server.data],
+                                                 text=True))
+        server.capture(build, f"--events={EVENTS}", f"--end={questions.END_SECONDS}")
+        report_lists.measure(build, "three replicas", server, lambda: server.cpu_seconds() + cpu_seconds(replicas))
+
+
 def main(build: pathlib.Path) -> None:
     with data_directory(build) as data:
         if "single" in STEPS:
@@ -139,6 +148,8 @@ def main(build: pathlib.Path) -> None:
         with RealReplicas(data.with_name("replicas").resolve(), hostile=False) as replicas:
             if "replicas" in STEPS:
                 compare("three replicas", build, replicas, [*replicas, replicas.keeper, replicas.balancer])
+            if "lists" in STEPS:
+                measure_lists(build, replicas)
             if "faults" in STEPS:
                 time_faults(build, replicas, data.parent.resolve())
 

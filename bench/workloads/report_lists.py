@@ -8,9 +8,10 @@ from collections.abc import Callable
 from typing import Any
 
 from bench.peers.engine_server import Server
-from bench.workloads import queries
+from bench.workloads import queries, questions
 
 LIVE_EVENTS = 2000
+FIRST_DAY = time.strftime("%Y-%m-%d", time.gmtime(questions.END_SECONDS - 30 * 86400))
 Request = dict[str, Any]
 BY_REFERRER = {"referrer": "duckduckgo.com"}
 
@@ -21,11 +22,11 @@ def add_live_visitors(build: pathlib.Path, server: Server) -> None:
     server.api("wait", {"timeout": 3600})
 
 
-def measure(name: str, server: Server, cpu_seconds: Callable[[], float], first_day: str) -> None:
-    """The period runs from `first_day` until today, so that it has live visitors."""
+def measure(build: pathlib.Path, name: str, server: Server, cpu_seconds: Callable[[], float]) -> None:
+    """The period runs from the generated month until today, so that it has live visitors."""
     def ask(request: Request) -> tuple[float, Request]:
         began = cpu_seconds()
-        result = server.api("projects/bench/traffic", {"from": first_day, "interval": "month", "exact": True} | request)
+        result = server.api("projects/bench/traffic", {"from": FIRST_DAY, "interval": "month", "exact": True} | request)
         return cpu_seconds() - began, result
 
     def compare(label: str, filters: Request, lists: list[str]) -> None:
@@ -38,6 +39,7 @@ def measure(name: str, server: Server, cpu_seconds: Callable[[], float], first_d
                 sys.exit(f"{each} is empty")
             print(f"  {each + label:32}{cpu:8.2f}{whole:8.2f}{cpu / whole:8.2f}", flush=True)
 
+    add_live_visitors(build, server)
     print(f"\n{name + ', CPU seconds':34}{'alone':>8}{'report':>8}{'ratio':>8}")
     busiest = ask({"lists": ["pages"]})[1]["pages"][0]["value"]
     compare("", {}, ["live_pages", "page_times"])

@@ -234,8 +234,7 @@ def measure_lists(build: pathlib.Path, source: pathlib.Path) -> None:
         with engines.both(build, data, *engines.LONG_LIMIT) as (external, embedded):
             for engine, start in zip(ENGINES, (embedded, external)):
                 with start() as server:
-                    report_lists.add_live_visitors(build, server)
-                    report_lists.measure(engine, server, server.cpu_seconds, str(LAST_DAY - datetime.timedelta(29)))
+                    report_lists.measure(build, engine, server, server.cpu_seconds)
 
 
 def measure_builds(build: pathlib.Path, data: pathlib.Path, baseline_data: pathlib.Path) -> None:

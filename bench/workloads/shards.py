@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from bench.peers.engine_server import Server, data_directory, launch
 from bench.peers.external_server import copy_data
 from bench.peers.shard_servers import Shards
-from bench.workloads import live_site, multiplied, queries, questions, reports
+from bench.workloads import live_site, multiplied, queries, questions, report_lists, reports
 from tests.blackbox.support.waiting import wait_for
 
 EVENTS = int(os.environ.get("EVENTS", 20_000 if queries.SMOKE else 500_000))
@@ -296,6 +296,10 @@ def measure_shards(build: pathlib.Path, cpus: list[int]) -> None:
             measure(sites)
             for name, report in make_live(sites).items():
                 compare(name, report, sites)
+        if "lists" in STEPS:
+            two = sites[1]
+            report_lists.measure(build, two.name, two.server,
+                                 lambda: two.server.cpu_seconds() + sum(two.shard_cpu_seconds()))
 
 
 def measure_samples(build: pathlib.Path, cpus: list[int]) -> None:
@@ -333,7 +337,7 @@ def main(build: pathlib.Path) -> None:
     if reports.BASELINE:
         measure_upgrade(build, cpus)
     else:
-        if "load" in STEPS or "measure" in STEPS:
+        if {"load", "measure", "lists"} & {*STEPS}:
             measure_shards(build, cpus)
         if "sample" in STEPS:
             measure_samples(build, cpus)
