@@ -12,7 +12,7 @@ COPY_OF_ID = "concat(distinct_id, '-', toString(copy))"
 NEW_PARTS = f"""INSERT INTO {PARTS}
     SELECT * EXCEPT (copy, id, shift) REPLACE (id AS distinct_id, cityHash64(id) AS sender,
         cityHash64(session_key, copy) AS session_key, subtractSeconds(began, shift) AS began,
-        subtractSeconds(ended, shift) AS ended, part_size * {WEIGHT} AS part_size,
+        subtractSeconds(ended, shift) AS ended, part_size * {{weight}} AS part_size,
         '' AS anonymous_id, '' AS session_id, '' AS referrer, '' AS first_url, '' AS last_url)
     FROM (SELECT *, copy, {COPY_OF_ID} AS id, copy % 96 * 900 AS shift
         FROM default.original_parts ARRAY JOIN range({{first}}, {{end}}) AS copy)
@@ -25,12 +25,12 @@ NEW_STATE = f"""INSERT INTO {PARTS} SELECT * REPLACE (version + 1 AS version, pa
     FROM (SELECT * FROM {PARTS} WHERE project = 'bench' AND is_state = 1 ORDER BY version DESC LIMIT 1)"""
 
 
-def multiply(sql: Callable[[str], str], copies: int) -> None:
+def multiply(sql: Callable[[str], str], copies: int, weight: int = WEIGHT) -> None:
     """Deliveries must stay paused, or the server notices that the events are missing, and rebuilds the table."""
     sql(f"CREATE TABLE default.original_parts ENGINE = Memory AS SELECT * FROM {PARTS} WHERE is_state = 0")
     step = max(ROWS_PER_INSERT // int(sql("SELECT count() FROM default.original_parts")), 1)
     for first in range(1, copies, step):
-        sql(NEW_PARTS.format(first=first, end=min(first + step, copies)))
+        sql(NEW_PARTS.format(first=first, end=min(first + step, copies), weight=weight))
     sql("DROP TABLE default.original_parts")
     sql(NEW_STATE.format(copies=copies))
     sql(NEW_LINKS.format(end=copies))

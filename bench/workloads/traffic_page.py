@@ -234,14 +234,15 @@ def measure_large(build: pathlib.Path, source: pathlib.Path) -> None:
 
 
 def measure_copies(build: pathlib.Path, source: pathlib.Path, data: pathlib.Path, exact_data: pathlib.Path) -> None:
-    """The session table is multiplied on a server of its own, because that changes the days' stamps."""
-    flags = "--listen", "", "--query-time-ms", f"{10 * multiplied.WEIGHT}s"
+    """The session table is multiplied on a server of its own, because that changes the days' stamps. The time limit
+    is the default, because it decides the exact report's sample."""
+    flags = "--listen", ""
     if not exact_data.exists():
         copy_data(source, exact_data)
         with serve(build, exact_data, *flags) as server:
             server.api("wait", {"timeout": 3600})
             server.api("sinks/pause", {})
-            multiplied.multiply(server.sql, COPIES)
+            multiplied.multiply(server.sql, COPIES, weight=1)
             server.wait_until_idle()
     if "prepare" in STEPS:
         return
