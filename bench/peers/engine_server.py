@@ -137,11 +137,6 @@ class Server:
         lines = request(self.data / "tallyman.sock", "GET", "/metrics", None).splitlines()
         return next(int(line.split()[1]) for line in lines if line.startswith("tallyman_store_commits_total "))
 
-    def written_bytes(self) -> int:
-        """What the server's processes have caused to be written to storage, in whole pages."""
-        texts = (pathlib.Path(f"/proc/{pid}/io").read_text() for pid in self.pids())
-        return sum(int(text.split("\nwrite_bytes:")[1].split()[0]) for text in texts)
-
     def resident_bytes(self) -> int:
         pages = sum(int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids())
         return pages * os.sysconf("SC_PAGE_SIZE")

@@ -25,7 +25,8 @@ SMOKE = os.environ.get("SMOKE", "0") != "0"
 EVENTS = int(os.environ.get("EVENTS", 3000 if SMOKE else 30_000))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 5))
 RATE = int(os.environ.get("RATE", 1500))
-LEAD_SECONDS, STEADY_SECONDS = (1, 2) if SMOKE else (50, 100)  # of the step steady_writes
+WARMUP = float(os.environ.get("WARMUP", 1 if SMOKE else 30))  # these two are of steady traffic
+SECONDS = float(os.environ.get("SECONDS", 2 if SMOKE else 60))
 MEANS = "clickhouse_us", "total_us", "writes_per_1000"
 
 
@@ -36,7 +37,10 @@ class Load(NamedTuple):
     share: float = 1  # of EVENTS
     idle: int = 0  # further connections, which send nothing
     appends: int = 0  # further connections, which append single events to the history
-    random_arrivals: bool = False
+    is_steady: bool = False  # one long load, whose requests arrive at random times
+
+    def mean_batch(self) -> float:
+        return statistics.fmean(map(int, self.batch.split("-")))
 
     def label(self) -> str:
         names = "batch", "conns", "rate", "idle", "appends"
@@ -45,7 +49,7 @@ class Load(NamedTuple):
 
 SINGLES = [Load("1", 256), Load("1", 16)]
 BROWSERS = [*SINGLES, Load("5", 256), Load("5", 16)]
-STEADY = Load("1-5", 256, RATE, random_arrivals=True)
+STEADY = Load("1-5", 256, RATE, is_steady=True)
 BURST = Load("1-5", 256)
 ALL_STEPS = {"plain": (Plan(), BROWSERS), "enriched": (Plan(enrich=True), BROWSERS),
              "batches": (Plan(), [Load("50", 64)]), "lone": (Plan(), [Load("1", 1, rate=200, share=0.01)]),
@@ -55,11 +59,27 @@ ALL_STEPS = {"plain": (Plan(), BROWSERS), "enriched": (Plan(enrich=True), BROWSE
              **{kind: (Plan(kind), SINGLES) for kind in ("one_core", "volume", "external", "cluster")},
              **{name: (plan, [STEADY]) for name, plan in REAL_SITES.items()},
              # All its servers share the cores, so it sustains about half the rate.
-             "site_cluster": (REAL_SITES["site_cluster"], [STEADY._replace(rate=RATE // 2, share=0.5)]),
+             "site_cluster": (REAL_SITES["site_cluster"], [STEADY._replace(rate=RATE // 2)]),
              "steady_writes": (REAL_SITES["site_volume"], [STEADY._replace(rate=800)]),
              "site_burst": (REAL_SITES["site"], [BURST]), "site_cluster_burst": (REAL_SITES["site_cluster"], [BURST])}
 STEPS = os.environ.get("STEPS", " ".join(ALL_STEPS)).replace(",", " ").split()
 CONNS = [int(number) for number in os.environ.get("CONNS", "1 4 16 64 256").replace(",", " ").split()]
+
+
+class Counters(NamedTuple):
+    cpu_seconds: dict[str, float]
+    commits: int
+    writes: int
+
+
+def figures_of(result: dict[str, float], events: float, before: Counters, after: Counters) -> dict[str, float]:
+    """`result` is the load generator's, and `events` were sent between the two readings."""
+    costs = {f"{name}_us": (seconds - before.cpu_seconds[name]) * 1e6 / events
+             for name, seconds in after.cpu_seconds.items()}
+    disk = {"writes_per_1000": (after.writes - before.writes) * 1000 / events} if after.writes else {}
+    return {"accepted_per_s": result["events_per_s"], "wait_us": result["p50_us"], "p99_us": result["p99_us"],
+            "commits_per_s": (after.commits - before.commits) * result["events_per_s"] / events,
+            **costs, "total_us": sum(costs.values()), **disk}
 
 
 class Site:
@@ -79,7 +99,7 @@ class Site:
             output = run(site.build / "bench/capture_load", "--port", site.port, "--token", site.token, "--uuid", "v7",
                          "--browser", "--batch", load.batch, "--conns", load.conns, "--prepared", requests,
                          "--first", self.sent, "--identify", site.plan.identify, "--rate", load.rate,
-                         *(["--random-arrivals"] if load.random_arrivals else []), "--seconds", 3600, "--warmup", 0)
+                         *(["--random-arrivals"] if load.is_steady else []), "--seconds", 3600, "--warmup", 0)
         result = {key: float(value) for key, value in re.findall(r"(\w+)=([0-9.]+)", output)}
         if result["errors"]:
             raise RuntimeError(f"requests failed: {output}")
@@ -87,40 +107,39 @@ class Site:
         self.accepted += int(result["accepted"])
         return result
 
+    def read_counters(self) -> Counters:
+        site = self.installation
+        return Counters(site.cpu_seconds(), site.server.count_commits(), self.write_operations())
+
     def measure(self, load: Load, events: int) -> dict[str, float]:
         """CPU time counts until the events are delivered and the installation is idle."""
         site = self.installation
-        batch = statistics.fmean(map(int, load.batch.split("-")))
         wait_for_idle_machine()
-        commits, before = site.server.count_commits(), site.cpu_seconds()
-        writes = self.write_operations()
-        result = self.send(load, max(load.conns, int(events * load.share / batch)))
-        commits_per_s = (site.server.count_commits() - commits) * result["events_per_s"] / result["accepted"]
+        before = self.read_counters()
+        result = self.send(load, max(load.conns, int(events * load.share / load.mean_batch())))
+        commits = site.server.count_commits()
         site.server.wait_until_delivered(pause=0.1)
         site.server.wait_until("the installation is idle", self.is_idle, pause=0)
-        costs = {f"{name}_us": (seconds - before[name]) * 1e6 / result["sent"]
-                 for name, seconds in site.cpu_seconds().items()}
-        disk = {"writes_per_1000": (self.write_operations() - writes) * 1000 / result["sent"]} if writes else {}
-        return {"accepted_per_s": result["events_per_s"], "wait_us": result["p50_us"], "p99_us": result["p99_us"],
-                "commits_per_s": commits_per_s, **costs, "total_us": sum(costs.values()), **disk}
+        return figures_of(result, result["sent"], before, self.read_counters()._replace(commits=commits))
 
-    def measure_steady_writes(self, load: Load) -> dict[str, float]:
-        """Counts in the middle of one long load, because a rested server inserts more often at first."""
+    def measure_steady(self, load: Load) -> dict[str, float]:
+        """Counts in the middle of the load, because a rested server inserts more often and its jobs have their first
+        work. Nothing polls the server meanwhile, because that would end its waits between inserts."""
         server = self.installation.server
-        batch = statistics.fmean(map(int, load.batch.split("-")))
-        requests = int((LEAD_SECONDS + STEADY_SECONDS) * 1.03 * load.rate / batch)
         with concurrent.futures.ThreadPoolExecutor() as pool:
             commits = server.count_commits()
-            sending = pool.submit(self.send, load, requests)
+            sending = pool.submit(self.send, load, int((WARMUP + SECONDS) * 1.03 * load.rate / load.mean_batch()))
             server.wait_until("the load begins", lambda: sending.done() or server.count_commits() > commits + 10)
-            time.sleep(LEAD_SECONDS)
-            writes, commits = self.write_operations(), server.count_commits()
-            time.sleep(STEADY_SECONDS)
-            writes, commits = self.write_operations() - writes, server.count_commits() - commits
-            rate = sending.result()["events_per_s"]
+            time.sleep(WARMUP)
+            before = self.read_counters()
+            time.sleep(SECONDS)
+            after = self.read_counters()
+            result = sending.result()
+        queued = server.api("status")["queue"]["pending"]
+        if queued > 5 * load.rate:
+            raise RuntimeError(f"delivery fell behind by {queued} events, so their cost was not counted")
         server.wait_until_delivered(pause=0.1)
-        thousands = rate * STEADY_SECONDS / 1000
-        return {"accepted_per_s": rate, "commits_per_1000": commits / thousands, "writes_per_1000": writes / thousands}
+        return figures_of(result, result["events_per_s"] * SECONDS, before, after)
 
     def warm_up(self) -> None:
         """Grows the WAL and the caches."""
@@ -149,9 +168,18 @@ def summary(rounds: list[dict[str, float]]) -> dict[str, float]:
     return {key: middle(key) for key in rounds[0]}
 
 
+def run_rounds(sites: dict[str, Site], load: Load) -> list[dict[str, dict[str, float]]]:
+    """The builds take turns, except in steady traffic, where they run side by side once."""
+    if not load.is_steady:
+        return [{name: sites[name].measure(load, EVENTS) for name in sorted(sites, reverse=number % 2 == 1)}
+                for number in range(ROUNDS)]
+    wait_for_idle_machine()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        return [dict(zip(sites, pool.map(lambda site: site.measure_steady(load), sites.values())))]
+
+
 def compare(sites: dict[str, Site], load: Load, label: str) -> None:
-    rounds = [{name: sites[name].measure(load, EVENTS) for name in sorted(sites, reverse=number % 2 == 1)}
-              for number in range(ROUNDS)]
+    rounds = run_rounds(sites, load)
     summaries = {name: summary([r[name] for r in rounds]) for name in sites}
     for name, figures in summaries.items():
         print(label, name, *(f"{key}={value:.0f}" for key, value in figures.items()))
@@ -165,19 +193,6 @@ def compare(sites: dict[str, Site], load: Load, label: str) -> None:
     sys.stdout.flush()
 
 
-def compare_steady_writes(sites: dict[str, Site], load: Load, label: str) -> None:
-    """The builds run side by side, each on its own volume."""
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        running = {name: pool.submit(site.measure_steady_writes, load) for name, site in sites.items()}
-    results = {name: future.result() for name, future in running.items()}
-    for name, figures in results.items():
-        print(label, name, *(f"{key}={value:.0f}" for key, value in figures.items()))
-    if "baseline" in sites:
-        ratio = results["this"]["writes_per_1000"] / results["baseline"]["writes_per_1000"]
-        print(label, f"ratio writes_per_1000={ratio:.2f}")
-    sys.stdout.flush()
-
-
 def run_step(build: pathlib.Path, programs: dict[str, str], step: str) -> None:
     plan, loads = ALL_STEPS[step]
     with contextlib.ExitStack() as stack:
@@ -186,8 +201,7 @@ def run_step(build: pathlib.Path, programs: dict[str, str], step: str) -> None:
             site.warm_up()
         for load in loads:
             if load.conns in CONNS:
-                comparison = compare_steady_writes if step == "steady_writes" else compare
-                comparison(sites, load, f"{step} {load.label()}")
+                compare(sites, load, f"{step} {load.label()}")
         for site in sites.values():
             site.installation.check_stored(site.accepted)
 
