@@ -225,6 +225,20 @@ def test_readers_of_an_earlier_release_fall_back_and_open_ones_are_refused():
         assert "DEFINER" not in site.sql("SHOW CREATE q_columns.visits_v1")
 
 
+@pytest.mark.parametrize("engine", engines(slow))
+def test_the_step_for_going_back_to_an_earlier_release_removes_the_table(engine):
+    with serving(engine, env=EAGER) as server:
+        site = Site(server)
+        server.allow_queries()
+        site.send(view("ann", "03-25T10:00"))
+        assert site.approximate() and site.parts()
+        assert server.stop() == 0
+        server.args += ["--query-table", "off"]
+        server.start()
+        server.cli("wait", check=0)
+        assert site.sql("SELECT count() FROM system.tables WHERE database = 'tallyman' AND name LIKE 'visits%'") == "0"
+
+
 @integration
 def test_a_restart_keeps_the_rows_and_a_backup_or_damage_does_not(workdir):
     with serving("embedded", env=EAGER) as server:
