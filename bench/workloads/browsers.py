@@ -175,7 +175,8 @@ def run_rounds(sites: dict[str, Site], load: Load) -> list[dict[str, dict[str, f
                 for number in range(ROUNDS)]
     wait_for_idle_machine()
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        return [dict(zip(sites, pool.map(lambda site: site.measure_steady(load), sites.values())))]
+        running = {name: pool.submit(site.measure_steady, load) for name, site in sites.items()}
+    return [{name: future.result() for name, future in running.items()}]
 
 
 def compare(sites: dict[str, Site], load: Load, label: str) -> None:
