@@ -63,11 +63,15 @@ class Program:
         self.command = [*command, path / f"{name}.cfg"]
         self.command[-1].write_text(config)
 
+    def is_ready(self, connection):
+        return True
+
     def start(self):
         def listens():
             assert self.process.poll() is None, self.log.read_text()
-            with socket.socket() as probe:
-                return probe.connect_ex(("127.0.0.1", self.port)) == 0
+            with socket.socket() as probe, contextlib.suppress(ConnectionError):
+                probe.settimeout(HANG_SECONDS)
+                return probe.connect_ex(("127.0.0.1", self.port)) == 0 and self.is_ready(probe)
 
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *self.command], stdout=log, stderr=log)
@@ -80,11 +84,19 @@ class Program:
             self.process.wait(HANG_SECONDS)
 
 
+class Keeper(Program):
+    def is_ready(self, connection):
+        """ZooKeeper listens before it has loaded its data, and closes its clients' connections until then."""
+        connection.sendall(b"srvr")
+        with connection.makefile("rb") as response:
+            return b"Mode: standalone" in response.read()
+
+
 def start_keeper(path):
     port = free_port()
-    return Program(path, "keeper", port, KEEPER.format(path=path, port=port), "java", "-Xmx512m", "-XX:-UsePerfData",
-                   "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", "/usr/share/java/zookeeper.jar",
-                   "org.apache.zookeeper.server.ZooKeeperServerMain").start()
+    return Keeper(path, "keeper", port, KEEPER.format(path=path, port=port), "java", "-Xmx512m", "-XX:-UsePerfData",
+                  "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", "/usr/share/java/zookeeper.jar",
+                  "org.apache.zookeeper.server.ZooKeeperServerMain").start()
 
 
 def build_hooks(path):
