@@ -60,13 +60,19 @@ static int find_hidden(void *ctx, const char *table, struct buf *condition, stru
     return script_error(s, "", e);
 }
 
+/* A merge may take an hour, so a replica that lags is found before it. */
 static int merge(struct script *s, const char *table, struct err *e)
 {
+    bool may_have_replicas = s->replicated || s->target->shard != 0;
+
+    if (may_have_replicas) {
+        script_await_replicas(s, table);
+    }
     s->timeout_ms = SCRIPT_SLOW_MS;
     script_run(s,
                "OPTIMIZE TABLE " EVENTS_DATABASE ".%s FINAL"
                " SETTINGS optimize_throw_if_noop = 1, optimize_skip_merged_partitions = 0%s",
-               table, s->replicated || s->target->shard != 0 ? ", alter_sync = 2" : "");
+               table, may_have_replicas ? ", alter_sync = 2" : "");
     s->timeout_ms = 0;
     (void)script_allow(s, CODE_UNKNOWN_TABLE);
     return script_error(s, "cannot merge the person tables: ", e);

@@ -12,6 +12,7 @@
 #include "json/read.h"
 
 #define INSERT_SETTINGS "input_format_skip_unknown_fields=0&max_partitions_per_insert_block=0"
+#define ALL_REPLICAS_MS 120000u
 
 /* A replica can only be told to catch up where it is reached by its URL. A statement on all shards
  * refuses one that has lacked a part for a second, so it waits until the confirmed parts are that
@@ -424,6 +425,23 @@ void script_keep_replica(struct script *s, const char *tables)
     if (s->replicated && !spans_shards(s->target) &&
         script_run(s, "SELECT 1 AS n FROM %s LIMIT 0", tables)) {
         s->replica = REPLICA_SAME;
+    }
+}
+
+void script_await_replicas(struct script *s, const char *table)
+{
+    unsigned timeout_ms = s->timeout_ms;
+
+    if (s->failed) {
+        return;
+    }
+    s->timeout_ms = ALL_REPLICAS_MS;
+    script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s DELETE WHERE 0 SETTINGS mutations_sync = 2",
+               table);
+    s->timeout_ms = timeout_ms;
+    if (s->failed && s->result.verdict == SINK_UNKNOWN && s->hold == HOLD_NONE) {
+        script_recover(s);
+        script_fail(s, REPLICAS_UNFINISHED);
     }
 }
 

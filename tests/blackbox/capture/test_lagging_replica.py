@@ -71,18 +71,21 @@ def test_a_balancer_that_sends_every_first_sync_to_the_lagging_replica_is_overco
     assert site.rows("event") == [{"event": "corrected"}]
 
 
-def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas):
+@pytest.mark.parametrize("table", [TABLE, pytest.param("tallyman.persons_v1", marks=pytest.mark.slow)])
+def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas, table):
     site = connect(make_server, replicas)
     site.deliver(views("ann", "bob"))
     for each in replicas:
         remove_old_parts_soon(each)
     replicas.heal()
-    with replicas.fault(replicas[2], "lags"):
+    replicas[2].stop_fetches(table)
+    with replicas.only(replicas[0]):  # a replica does not lack what was inserted there
         erasure = site.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": True})
-        wait_for(lambda: "not every replica" in site.problems().get("erasure_stalled", ""))
+        wait_for(lambda: "not every replica" in site.problems().get("erasure_stalled", ""), site.problems)
         site.send(*views("cat"))
         wait_for(lambda: site.delivery()["pending"] == 0)
         assert site.request("GET", f"user-erasures/{erasure['erasure_id']}").json["state"] != "done"
+    replicas[2].start_fetches()
     site.server.settle()
     assert replicas.each(f"SELECT count() FROM {TABLE} WHERE distinct_id = 'ann'") == ["0"] * 3
 

@@ -19,7 +19,6 @@
 #define VALUE_BYTES 512
 #define POLL_MS_MIN 20
 #define POLL_MS_MAX 1000
-#define CONFIRM_MS  120000u
 #define START_MS    200u
 #define ROUND_ROWS  2000u /* new events that start a round */
 #define ROUND_REST  20u   /* times as long as the search for a project took */
@@ -406,16 +405,6 @@ bool session_table_update(struct script *s, bool has_view)
     return t->events.changed && w->exists;
 }
 
-static void confirm_on_replicas(struct script *s)
-{
-    s->timeout_ms = CONFIRM_MS;
-    if (!s->failed && !run(&(struct build){.s = s}, "{{confirm on replicas}}", NULL) &&
-        s->result.verdict == SINK_UNKNOWN && s->hold == HOLD_NONE) {
-        script_recover(s);
-        script_fail(s, REPLICAS_UNFINISHED);
-    }
-}
-
 static void repair_shard(struct script *s, const struct buf *scope, bool expired)
 {
     struct query_table *t = table_of(s);
@@ -433,7 +422,7 @@ static void repair_shard(struct script *s, const struct buf *scope, bool expired
             script_unlock(&t->maintenance);
         }
         if (!expired && is_replicated(s)) { /* the table's job must not wait for all of them */
-            confirm_on_replicas(s);
+            script_await_replicas(s, SESSIONS_TABLE);
         }
         s->timeout_ms = 0;
     }

@@ -249,8 +249,6 @@ ALTER TABLE tallyman.sessions_v1 DELETE IN PARTITION ID '{{partition}}' WHERE {{
 SETTINGS mutations_sync = 0
 -- name: obsolete rows
 SELECT count() AS n FROM tallyman.sessions_v1 WHERE {{obsolete}} AND _partition_id = '{{partition}}'
--- name: confirm on replicas
-ALTER TABLE tallyman.sessions_v1 DELETE WHERE 0 SETTINGS mutations_sync = 2
 
 -- Without replication, a mutation visits every project's files even if it names a partition. So it runs in a table
 -- that has only this partition. ATTACH and REPLACE make hard links, and copy no data.
