@@ -78,17 +78,21 @@ def test_the_upgrade_sends_all_persons_again_once(make_server, replicas):
         edit_database(client.server, change)
         replicas[0].sql("ALTER TABLE tallyman.persons_v1 DELETE WHERE 1 SETTINGS mutations_sync = 2")
         client.server.start().settle()
-        replicas.heal()
+        replicas[0].sync()
         return [json.loads(row["properties"]) for row in Persons.view(client, "persons")]
 
-    client = connect(make_server, replicas)
-    client.send(event("ann", set={"plan": "paid"}))
-    client.server.settle()
-    released = replicas[0].sql("SELECT 1 + sum(bitShiftRight(cityHash64(engine_full), 4)) FROM system.tables "
-                               "WHERE database = 'tallyman' AND name IN ('persons_v1', 'person_ids_v1')")
-    assert restart_without_persons(f"UPDATE meta SET value = {released} WHERE name = 'persons_target'") == [
-        {"plan": "paid"}]
-    assert restart_without_persons() == []
+    # A replica that started later than any seen so far looks like a restart, after which all persons are sent too.
+    oldest, _, newest = sorted(replicas, key=lambda each: each.sql("SELECT toUnixTimestamp(now()) - uptime()"))
+    with replicas.only(newest):
+        client = connect(make_server, replicas)
+        client.send(event("ann", set={"plan": "paid"}))
+        client.server.settle()
+        released = replicas[0].sql("SELECT 1 + sum(bitShiftRight(cityHash64(engine_full), 4)) FROM system.tables "
+                                   "WHERE database = 'tallyman' AND name IN ('persons_v1', 'person_ids_v1')")
+        assert restart_without_persons(f"UPDATE meta SET value = {released} WHERE name = 'persons_target'") == [
+            {"plan": "paid"}]
+    with replicas.only(oldest):
+        assert restart_without_persons() == []
 
 
 def test_session_rows_need_a_quorum_too(make_server, replicas):
