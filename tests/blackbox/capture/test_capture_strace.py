@@ -284,8 +284,8 @@ def test_a_failed_checkpoint_ends_acknowledgements(make_world):
     world.put(1)
     answers = set()
     with attached(world, "fdatasync:error=EIO", paths=[world.server.data / "tallyman.sqlite"]) as fault:
-        for _ in range(60):
-            status, body = world.send(world.demo.batch(world.items(6, fill="x" * 200000)))
+        for _ in range(200):  # beyond the WAL's limit
+            status, body = world.send(world.demo.batch(world.items(6, fill=os.urandom(100000).hex())))  # rows are compressed
             answers.add(status)
             if status != 200:
                 break
