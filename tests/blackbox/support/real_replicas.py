@@ -69,8 +69,8 @@ class Program:
     def start(self):
         def listens():
             assert self.process.poll() is None, self.log.read_text()
-            with socket.socket() as probe, contextlib.suppress(ConnectionError):
-                probe.settimeout(HANG_SECONDS)
+            with socket.socket() as probe, contextlib.suppress(ConnectionError, TimeoutError):
+                probe.settimeout(1)  # a connection from early in the start may never be served
                 return probe.connect_ex(("127.0.0.1", self.port)) == 0 and self.is_ready(probe)
 
         with open(self.log, "ab") as log:
