@@ -116,6 +116,7 @@ static const char *skip_value(const char *at, const char *end)
 
 static struct json_iter iter(struct slice v, bool object)
 {
+    v = v.len != 0 ? v : SLICE(""); /* an empty buffer has no pointer to add to */
     struct json_iter it = {.end = v.ptr + v.len, .object = object, .first = true};
     it.at = scan_space(v.ptr, it.end);
     if (it.at == it.end || *it.at != (object ? '{' : '[')) {
