@@ -30,6 +30,8 @@ def test_one_replica_holds_up_no_work(make_server, replicas, workdir, minio, fau
     site = connect(make_server, replicas, *server_flags(workdir), env=ENV | EAGER)
     site.export(minio, format="jsonl", every="5s", start=now())
     ann, bob, cat = site.deliver(views("ann", "bob", "cat"))
+    site.server.settle()  # a fault during a job's insert holds up the others' syncs, which test_real_replicas.py covers
+    replicas.heal()
     current, _, faulty = replicas
     with replicas.fault(faulty, fault):
         later = site.deliver(views("dan", "eve"))
