@@ -133,7 +133,8 @@ def test_every_failed_write_fails_the_restore_which_can_be_repeated(large, make_
             restore(place, data, "--number", "1")
         counts, revoked = contents(data)
         assert counts == complete, (path, fault, done)
-        assert (revoked == [int(key["id"])]) == (done.returncode != 4), (path, fault, done)
+        lacks_database = done.returncode == 4 and "tallyman.sqlite" in path  # the history's copy has no revocations
+        assert revoked == ([] if lacks_database else [int(key["id"])]), (path, fault, done)
         if done.returncode == 4:  # without a copy of the newest database, it goes on and says so
             assert "newest-backup" in path and "cannot carry forward" in done.stderr, (path, fault, done)
             assert (data / "restore-unreviewed").exists()
