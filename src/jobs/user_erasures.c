@@ -29,6 +29,7 @@
 #define WAKE_NS    UINT64_C(2000000000)
 #define FILL_BYTES (256 << 10)
 #define USE_SEARCH (USE_READ | USE_ALL_ROWS)
+#define OBSTRUCTED "another physical erasure is not finishing; `tallyman status` says why"
 
 static const struct problem_kind stalled = {
     .code = "erasure_stalled",
@@ -42,6 +43,7 @@ struct purging {
     struct erasure_purge purge;
     unsigned rollbacks; /* of ClickHouse, before the rows were purged */
     bool fenced, filling, scrubbing;
+    bool obstructed; /* and so are the erasures that wait for their turn */
 };
 
 struct erasures {
@@ -480,7 +482,8 @@ static int run_step(struct task *t, struct err *e)
     }
     if (t->step >= ERASURE_ROWS) {
         if (p->id != 0 && p->id != t->x.id) {
-            return JOB_AGAIN;
+            t->postponed = true; /* the status names the one that runs */
+            return p->obstructed ? wait_for(t, OBSTRUCTED) : JOB_AGAIN;
         }
         p->id = t->x.id;
         p->version = t->x.version;
@@ -577,7 +580,10 @@ int user_erasures_step(struct job *job, struct err *e)
         }
         uint64_t next_ms = advance(t, e);
         wait_ms = MIN(wait_ms, next_ms);
-        purges = purges || t->x.id == all->purging.id;
+        if (t->x.id == all->purging.id) {
+            purges = true;
+            all->purging.obstructed = t->waiting[0] != '\0' && !t->postponed;
+        }
         buf_free(&t->places);
         is_stalled = is_stalled || report(t);
     }

@@ -249,10 +249,13 @@ static int confirm_on_replicas(struct job *job, const struct deletion *deletion,
             d->failing_since_ns = now_ns;
         }
         d->next_confirmation_ns = now_ns + MIN(now_ns - d->failing_since_ns, CONFIRM_PAUSE_MAX_NS);
-        (void)snprintf(d->failure, sizeof d->failure, "%.99s", e->text);
+        d->failure[0] = '\0';
+        if (s->result.verdict != SINK_UNKNOWN) { /* a timeout would read as a network failure */
+            (void)snprintf(d->failure, sizeof d->failure, ": %.97s", e->text);
+        }
         script_recover(s); /* this is no outage */
     }
-    return err_set(e, ERR_ENGINE_UNAVAILABLE, REPLICAS_UNFINISHED ": %s", d->failure);
+    return err_set(e, ERR_ENGINE_UNAVAILABLE, REPLICAS_UNFINISHED "%s", d->failure);
 }
 
 static int delete_on_shard(struct job *job, const struct deletion *deletion, struct err *e)

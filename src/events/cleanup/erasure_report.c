@@ -96,8 +96,8 @@ static int put_bytes(const struct erasure_report *report, struct buf *out, struc
         return put_detached(report, out, e);
     }
     put_place(out, "clickhouse_server", "kept", UNCOUNTED,
-              "its logs, backups and detached parts; replaced parts on other replicas were not "
-              "checked");
+              "its logs, backups and detached parts, and a replica that lags; replaced parts on "
+              "other replicas were not checked");
     if (!os_is_missing(target->data, "engine/data")) {
         put_place(out, "unused_engine", "kept", UNCOUNTED,
                   "engine/ in the data directory has the events from before the external server");

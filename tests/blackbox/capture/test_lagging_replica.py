@@ -84,6 +84,12 @@ def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas, t
     with replicas.only(replicas[0]):  # a replica does not lack what was inserted there
         erasure = site.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": True})
         wait_for(lambda: "not every replica" in site.problems().get("erasure_stalled", ""), site.problems)
+        assert "status 0" not in site.problems()["erasure_stalled"]
+        if table == TABLE:  # otherwise each step of the next erasure waits for two minutes
+            following = site.call("erase-user", "user-erasures", 202, {"user": "bob", "physical": True})
+            path = f"user-erasures/{following['erasure_id']}"
+            wait_for(lambda: "another physical erasure" in (site.request("GET", path).json["waiting_for"] or ""))
+            assert "not every replica" in site.problems()["erasure_stalled"]
         site.send(*views("cat"))
         wait_for(lambda: site.delivery()["pending"] == 0)
         assert site.request("GET", f"user-erasures/{erasure['erasure_id']}").json["state"] != "done"
