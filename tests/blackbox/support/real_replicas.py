@@ -31,8 +31,11 @@ maxClientCnxns=0
 forceSync=no
 """
 # The second address serves parts to the other replicas. With one sessions_path, each would end the others' sessions.
+# A kill can leave a part that ZooKeeper lacks. By default the table then stays read-only if that is most of its rows.
 REPLICA = """<listen_host>127.0.0.1</listen_host><listen_host>127.0.0.2</listen_host>
 <macros><replica>{name}</replica></macros>
+<replicated_merge_tree><replicated_max_ratio_of_wrong_parts>1</replicated_max_ratio_of_wrong_parts>
+</replicated_merge_tree>
 <zookeeper><node><host>127.0.0.1</host><port>{keeper}</port></node><session_timeout_ms>{session_ms}</session_timeout_ms>
 <sessions_path>/sessions/{name}</sessions_path></zookeeper>"""
 # Each replica also reaches ZooKeeper through it, so that a test can cut that link alone.
@@ -121,7 +124,8 @@ class Replica(Shard):
         return self.process is not None and self.process.poll() is None
 
     def wait_until_writable(self):
-        wait_for(lambda: self.sql("SELECT count() FROM system.replicas WHERE is_readonly OR is_session_expired") == "0")
+        wait_for(lambda: self.sql("SELECT count() FROM system.replicas WHERE is_readonly OR is_session_expired") == "0",
+                 lambda: f"{self.name} to be writable:\n{self.sql('SELECT last_error_message FROM system.errors')}")
 
     def sync(self):
         self.wait_until_writable()
