@@ -127,6 +127,8 @@ def warm_up(server: Server) -> None:
         return all(column["state"] != "building" for column in server.api("projects/bench/columns")["columns"])
 
     for _ in range(WARMUP):
+        for key in "plan", "revenue":  # on a fast processor, no question is slow enough to add these automatically
+            server.api("projects/bench/columns", {"property": key})
         for question in questions.EVERYDAY.values():
             with contextlib.suppress(RuntimeError):
                 server.query(questions.on_view(question))
