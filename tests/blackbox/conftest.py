@@ -36,6 +36,7 @@ if len(bytes(ROOT)) > 35 or not all(path.stat().st_mode & stat.S_IXOTH for path 
     SCRATCH = pathlib.Path("/var/tmp")
 HISTORY_INTERFACE = {"test_erase", "test_filters", "test_groundhog", "test_head", "test_history", "test_proofs", "test_retire",
                      "test_rollback"}
+REPLICATED_HISTORY = {"test_cluster", "test_patroni"}
 # The host must not change an answer, so every program that a test starts gets a zone far from UTC and a decimal comma.
 # The messages of other programs stay English.
 HOST = {"TZ": "Pacific/Chatham", "LANG": "de_DE.UTF-8", "LC_MESSAGES": "C"}
@@ -222,7 +223,8 @@ def verify(data):
 @pytest.fixture(scope="module", autouse=True)
 def small_journal(request):
     """A server preallocates two journal files. Only tests of its storage and of upgrades pay for the default 64 MiB each."""
-    default_size = request.path.parent.name in ("history", "upgrade") and request.path.stem not in HISTORY_INTERFACE
+    default_size = (request.path.parent.name in ("history", "upgrade") and request.path.stem not in HISTORY_INTERFACE
+                    or request.path.stem in REPLICATED_HISTORY)
     Server.defaults = {} if default_size else {"TALLYMAN_GENERATION_BYTES": "4MiB"}
 
 

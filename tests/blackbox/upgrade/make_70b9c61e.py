@@ -35,7 +35,7 @@ SAMPLES = {**{name: f"fuzz/corpus/import/{name}" for name in ("posthog", "segmen
            **{name: f"fuzz/corpus/import_convert/{name}.jsonl" for name in ("mixpanel", "amplitude")},
            "umami": "fuzz/corpus/import_convert/umami.csv", "csv": "fuzz/corpus/import_convert/plain.csv",
            "posthog-csv": "fuzz/corpus/import_convert/posthog.csv",
-           "parquet": "blackbox/capture/posthog_events.parquet"}
+           "parquet": "blackbox/imports/posthog_events.parquet"}
 # Added to those samples: records whose UUID is derived from their content, and a person.
 MORE_RECORDS = {
     "posthog": [{"event": "no ID", "distinct_id": "ann", "timestamp": "2024-01-31 12:00:00"},

@@ -1,5 +1,5 @@
 /* client, output, progress: the parts that need no server. What happens on the wire is in
- * tests/blackbox/server/test_cli.py. */
+ * tests/blackbox/cli/test_cli.py. */
 #include <errno.h>
 #include <fcntl.h>
 #include <setjmp.h>

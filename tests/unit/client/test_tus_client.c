@@ -1,5 +1,5 @@
 /* tus_client: what travels and is judged, sessions, the hash pass, and interrupt. What happens on
- * the wire is in tests/blackbox/artifact/test_put.py. */
+ * the wire is in tests/blackbox/uploads/test_put.py. */
 #include <errno.h>
 #include <setjmp.h>
 #include <signal.h>

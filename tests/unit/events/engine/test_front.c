@@ -2,7 +2,7 @@
  *
  * The test program is its own library: it exports the chdb_ calls (Makefile: -rdynamic), and they
  * do what the statement's text says. Every connection, result and stream that was made must be
- * gone at the end. What the real library does is asked by tests/blackbox/capture/test_engine.py. */
+ * gone at the end. What the real library does is asked by tests/blackbox/engine/test_engine.py. */
 #include <pthread.h>
 #include <setjmp.h>
 #include <stdarg.h>

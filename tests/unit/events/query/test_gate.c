@@ -1,5 +1,5 @@
 /* test_gate: what passes and what does not, from texts and from trees as the engine prints them.
- * What the engine really prints is asked by tests/blackbox/capture/test_engine_isolation.py. */
+ * What the engine really prints is asked by tests/blackbox/engine/test_engine_isolation.py. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>

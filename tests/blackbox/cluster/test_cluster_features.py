@@ -350,17 +350,17 @@ def test_adoption_refuses_events_in_the_embedded_engine_until_they_are_moved(ins
 
 # The omitted tests need files, the embedded engine, no ClickHouse at all, damaged data, a lost key or a restore.
 SUITES = {
-    "api/test_project_deletion.py": "kill_at_each_step or during_capture or files_block",
+    "removals/test_project_deletion.py": "kill_at_each_step or during_capture or files_block",
     "capture/test_capture.py": "embedded",
     "capture/test_cookieless.py": "embedded",
     "capture/test_enrichment.py": "embedded",
-    "capture/test_event_retention.py": "restore or False",
-    "capture/test_mutations.py": "embedded",
-    "capture/test_person_identity.py": "embedded",
-    "capture/test_persons.py": "embedded or restore_keeps or live_backup or stay_indexed",
+    "removals/test_event_retention.py": "restore or False",
+    "removals/test_mutations.py": "embedded",
+    "persons/test_person_identity.py": "embedded",
+    "persons/test_persons.py": "embedded or restore_keeps or live_backup or stay_indexed",
     "capture/test_project_limits.py": "the_size_limit",
     "capture/test_shared_commits.py": "kill",
-    "capture/test_user_erasure.py": "embedded or engine_that_is_starting",
+    "removals/test_user_erasure.py": "embedded or engine_that_is_starting",
     "pipeline/test_exports.py": "each_process_is_killed or restored or from_after_the_backup",
     "pipeline/test_webhook_recovery.py": "restore",
     "pipeline/test_webhooks.py": "lost_key or restore or damaged_held or despite_kills or rebuilt_feed "
