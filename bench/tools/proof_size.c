@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
-#include "history/ingest/log_proof.h"
+#include "history/proofs/log_proof.h"
 
 #define SAMPLES 2000
 

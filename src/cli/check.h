@@ -2,7 +2,7 @@
 #ifndef CLI_CHECK_H
 #define CLI_CHECK_H
 
-#include "history/ingest/log_proof.h"
+#include "history/proofs/log_proof.h"
 
 /* Like log_proof_extends, but also reports a changed origin on standard error. */
 int check_since(const char *verb, const struct log_proof *p, const struct log_proof *old,

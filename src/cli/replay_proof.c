@@ -5,7 +5,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "history/ingest/log_export.h"
+#include "history/proofs/log_export.h"
 #include "term/output.h"
 
 #define VERB "replay"

@@ -4,7 +4,7 @@
 #define CLI_REPLAY_PROOF_H
 
 #include "client/client.h"
-#include "history/ingest/log_proof.h"
+#include "history/proofs/log_proof.h"
 
 /* Refuses a key that can read only some sources. The key must be able to read the history. */
 int replay_proof_check_access(struct client *client);

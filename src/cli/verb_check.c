@@ -6,7 +6,7 @@
 #include "cli/api.h"
 #include "cli/check.h"
 #include "cli/verbs.h"
-#include "history/ingest/log_file.h"
+#include "history/proofs/log_file.h"
 #include "os/text_file.h"
 #include "term/args.h"
 #include "term/output.h"

@@ -7,8 +7,8 @@
 #include "cli/api.h"
 #include "cli/check.h"
 #include "cli/verbs.h"
-#include "history/ingest/log_file.h"
-#include "history/ingest/signed_head.h"
+#include "history/proofs/log_file.h"
+#include "history/proofs/signed_head.h"
 #include "term/args.h"
 #include "term/output.h"
 

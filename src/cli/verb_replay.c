@@ -19,7 +19,7 @@
 #include "cli/replay_proof.h"
 #include "cli/verbs.h"
 #include "client/client.h"
-#include "history/ingest/log_export.h"
+#include "history/proofs/log_export.h"
 #include "net/net.h"
 #include "term/args.h"
 #include "term/output.h"

@@ -3,8 +3,8 @@
 #ifndef CLI_VERIFY_HEAD_H
 #define CLI_VERIFY_HEAD_H
 
-#include "history/ingest/signed_head.h"
 #include "history/journal/verify/verify.h"
+#include "history/proofs/signed_head.h"
 #include "term/args.h"
 
 #define VERIFY_HEAD_RECEIPTS_MAX UINT64_C(1000000)

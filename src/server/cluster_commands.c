@@ -7,7 +7,7 @@
 #include "backup/data_loss.h"
 #include "cluster/membership.h"
 #include "cluster/snapshot_keeper.h"
-#include "history/ingest/head_key.h"
+#include "history/proofs/head_key.h"
 #include "os/owner.h"
 #include "server/serve.h"
 #include "server/serve_cluster.h"

@@ -2,8 +2,8 @@
 #include "server/serve_cluster.h"
 
 #include "backup/backup.h"
-#include "history/ingest/head_key.h"
-#include "history/ingest/signed_head.h"
+#include "history/proofs/head_key.h"
+#include "history/proofs/signed_head.h"
 
 int serve_cluster_check(const struct config *c, struct err *e)
 {

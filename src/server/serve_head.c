@@ -3,7 +3,7 @@
 #include "server/serve_head.h"
 
 #include "base/log.h"
-#include "history/ingest/head_key.h"
+#include "history/proofs/head_key.h"
 #include "os/os.h"
 
 #define SPACE_BYTES (1u << 20) /* free on the disk before the key is made late */

@@ -3,7 +3,7 @@
  * that can still serve reads has an obstacle instead, and ends only if a standby has none. */
 #include "base/metrics.h"
 #include "base/problem.h"
-#include "history/ingest/head_key.h"
+#include "history/proofs/head_key.h"
 #include "http/admit.h"
 #include "os/os.h"
 #include "pipeline/secrets.h"

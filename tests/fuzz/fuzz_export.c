@@ -4,9 +4,9 @@
 #include <stdio.h>
 
 #include "base/ensure.h"
-#include "history/ingest/log_export.h"
-#include "history/ingest/log_file.h"
 #include "history/journal/chain.h"
+#include "history/proofs/log_export.h"
+#include "history/proofs/log_file.h"
 
 #define TREE_EVENTS 64
 

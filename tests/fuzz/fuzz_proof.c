@@ -2,7 +2,7 @@
  * with a valid signature over its last paragraph, so that the code behind the signature check is
  * reached. A refusal must have a message, and an accepted text must survive being written again. */
 #include "base/ensure.h"
-#include "history/ingest/log_proof.h"
+#include "history/proofs/log_proof.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

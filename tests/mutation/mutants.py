@@ -229,8 +229,8 @@ SUITES = {
     "follow": pytest("tests/blackbox/history/test_follow.py", "-k", "L26 or L28"),
     "follow rest": pytest("tests/blackbox/history/test_follow.py", "-k", "large_events"),
     "follow ends": pytest("tests/blackbox/history/test_follow.py", "-k", "poisoned or cannot_be_read or middle_of"),
-    "head key": unit("history/ingest/test_head_key"),
-    "signed head": unit("history/ingest/test_signed_head"),
+    "head key": unit("history/proofs/test_head_key"),
+    "signed head": unit("history/proofs/test_signed_head"),
     "head": pytest("tests/blackbox/history/test_head.py", "-k", "not_this_journals or another_key or set_back or not_covered"),
     "sandbox": unit("os/test_sandbox"),
     "spawner": unit("server/test_spawner"),
@@ -282,7 +282,7 @@ MIGRATION = "src/events/table/migration.c"
 SCHEMA = "src/events/schema/events_schema.h"
 VIEWS = "src/events/schema/views.h"
 BOOT = "src/events/engine/boot.c"
-HEAD_KEY = "src/history/ingest/head_key.c"
+HEAD_KEY = "src/history/proofs/head_key.c"
 UPLOAD = "src/files/upload/upload_"
 FOLLOW = "src/history/ingest/follow.c"
 RUNS = "src/history/ingest/follow_read.c"
@@ -961,16 +961,16 @@ MUTANTS = [
      [("src/api/reports/analyses.c", "only_views &= is_view(name);", "only_views = is_view(name);")],
      ["event names"]),
     ("viewers-share-the-queue", "viewers of a shared link use up the owner's queries",
-     [("src/api/operations/query.c", "q->viewer == viewer &&", "(q->viewer || !viewer) &&")], ["query queue"]),
+     [("src/api/query/query.c", "q->viewer == viewer &&", "(q->viewer || !viewer) &&")], ["query queue"]),
     ("shared-before-authorized", "a revoked key gets the response of a report that it joined",
-     [("src/api/query/api_query_shared.c", "if (!auth_is_current(call->m->store, call->caller)) {", "if (false) {")],
+     [("src/api/reports/shared.c", "if (!auth_is_current(call->m->store, call->caller)) {", "if (false) {")],
      ["shared results"]),
     ("shared-between-keys", "one link gets the responses of another",
-     [("src/api/query/api_query_shared.c", "add_number(&hash, call->caller->id);", "")], ["shared results"]),
+     [("src/api/reports/shared.c", "add_number(&hash, call->caller->id);", "")], ["shared results"]),
     ("shared-across-exclusions", "a shared link shows pages that a new exclusion or page group hides",
-     [("src/api/query/api_query_shared.c", "add_text(hash, report->period);", "")], ["shared results"]),
+     [("src/api/reports/shared.c", "add_text(hash, report->period);", "")], ["shared results"]),
     ("shared-with-analysts", "a key with query:read gets an old result",
-     [("src/api/operations/query.c", "shared = viewer && ", "shared = ")], ["shared results"]),
+     [("src/api/query/query.c", "shared = viewer && ", "shared = ")], ["shared results"]),
     ("listener-serves-every-route", "the history and the metrics are reachable on clickhouse_listen",
      [("src/http/route.c", "r->site != req->site", "r->site > req->site")], ["clickhouse listener"]),
     ("values-structure-unchecked", "a DEFAULT in values() calls a function that the allowlist refuses",
@@ -1513,11 +1513,11 @@ MUTANTS = [
      [(HEAD_KEY, "O_RDONLY | O_NOFOLLOW | O_NONBLOCK", "O_RDONLY | O_NONBLOCK")],
      ["head key"]),
     ("head-signature-not-checked", "any signature will do",
-     [("src/history/ingest/signed_head.c", "              ed25519_verify(key, buf_slice(&text), h->signature);", "              true;")],
+     [("src/history/proofs/signed_head.c", "              ed25519_verify(key, buf_slice(&text), h->signature);", "              true;")],
      ["signed head"]),
     ("head-any-key", "a head is good that another key signed",
-     [("src/history/ingest/signed_head.c", "memcmp(key, h->public_key, ED25519_PUBLIC_LEN) == 0 &&", "memcmp(key, h->public_key, 0) == 0 &&"),
-      ("src/history/ingest/signed_head.c", "              ed25519_verify(key, ", "              ed25519_verify(h->public_key, ")],
+     [("src/history/proofs/signed_head.c", "memcmp(key, h->public_key, ED25519_PUBLIC_LEN) == 0 &&", "memcmp(key, h->public_key, 0) == 0 &&"),
+      ("src/history/proofs/signed_head.c", "              ed25519_verify(key, ", "              ed25519_verify(h->public_key, ")],
      ["signed head", "head"]),
     ("head-count-alone", "a journal is the head's that has as many events",
      [("src/cli/verify_head.c", "        v->same = memcmp(b->head_after, v->head.head, SHA256_LEN) == 0 &&\n"
@@ -1846,13 +1846,13 @@ MUTANTS = [
     ("blank-needs-no-erasure", "a payload can be removed unnoticed",
      [("src/history/journal/verify/verify.c", "        verify_check_blanks(v);\n", "")], ["erase blank"]),
     ("erased-before-postgresql", "an erasure is reported while the rows still hold the payloads",
-     [("src/api/operations/erasures.c", "node_get_erasures(call->m->node, &p);", "")], ["erase rows"]),
+     [("src/api/operations/erase_payloads.c", "node_get_erasures(call->m->node, &p);", "")], ["erase rows"]),
     ("foreign-tree-trusted", "the server signs the tree of another history",
      [("src/history/journal/tree.c", "if (r == 0 && count > 0) {", "if (r == 0 && count > 99) {")], ["log proofs"]),
     ("restore-keeps-the-origin", "one origin signs two histories",
      [("src/backup/restore.c", "r = epoch_renew(t->data, e);", "r = 0;")], ["log proofs"]),
     ("check-ignores-the-payload", "a proof with a changed payload verifies",
-     [("src/history/ingest/log_proof.c", "json_type_of(ev.payload) != JSON_NULL", "false")], ["log proofs"]),
+     [("src/history/proofs/log_proof.c", "json_type_of(ev.payload) != JSON_NULL", "false")], ["log proofs"]),
     ("record-keys-left-out", "the postings omit record keys that are there",
      [("src/history/journal/index/index_postings.c", "    add_posting(p, postings_hash(POSTINGS_RECORD_KEY, l.record_key));\n",
        "    if (p->covered == 0) {\n        add_posting(p, postings_hash(POSTINGS_RECORD_KEY, l.record_key));\n    }\n")],

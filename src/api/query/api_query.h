@@ -135,7 +135,7 @@ struct manage_query {
     struct buf text; /* why, for people; ends in a NUL when it is not empty */
 };
 
-/* ---- api_query_shared.c. A response's text lacks the closing brace, as call->out does. ---- */
+/* ---- reports/shared.c. A response's text lacks the closing brace, as call->out does. ---- */
 struct report_identity manage_shared_identify(const struct call *call,
                                               const struct query_request *request);
 /* Runs the reply of a query that succeeded, without ending its call. The caller frees *text. */

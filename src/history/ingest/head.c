@@ -9,7 +9,7 @@
 
 #include "base/ensure.h"
 #include "history/ingest/internal.h"
-#include "history/ingest/signed_head.h"
+#include "history/proofs/signed_head.h"
 #include "os/os.h"
 
 struct head {

@@ -5,8 +5,8 @@
 #include <stdlib.h>
 
 #include "history/ingest/internal.h"
-#include "history/ingest/log_proof.h"
 #include "history/journal/tree.h"
+#include "history/proofs/log_proof.h"
 #include "json/write.h"
 
 struct job {

@@ -1,5 +1,5 @@
-#include "history/ingest/log_proof.h"
 #include "history/journal/tree.h"
+#include "history/proofs/log_proof.h"
 #include "tests/unit/history/journal/journal_fixture.h"
 
 #define LEAVES 70

@@ -1,10 +1,10 @@
 /* The first line that is not blank decides the form, because a pipe cannot be read twice. */
-#include "history/ingest/log_file.h"
+#include "history/proofs/log_file.h"
 
 #include <inttypes.h>
 
 #include "base/text.h"
-#include "history/ingest/log_export.h"
+#include "history/proofs/log_export.h"
 #include "os/os.h"
 #include "json/read.h"
 

@@ -1,5 +1,5 @@
 /* Input is untrusted. Each form is parsed strictly, within the limits of log_proof.h. */
-#include "history/ingest/log_proof.h"
+#include "history/proofs/log_proof.h"
 
 #include <inttypes.h>
 

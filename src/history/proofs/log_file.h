@@ -3,7 +3,7 @@
 #ifndef INGEST_HISTORY_LOG_FILE_H
 #define INGEST_HISTORY_LOG_FILE_H
 
-#include "history/ingest/log_proof.h"
+#include "history/proofs/log_proof.h"
 #include "os/text_file.h"
 
 #define PROOF_FILE_MAX (64u << 20) /* a proof with its event, even if indented or escaped */

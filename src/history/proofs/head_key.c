@@ -11,7 +11,7 @@
  * Refused, and the server then signs nothing: a file that others may read or write, a symbolic link
  * (it would lead out of the directory that we guard), anything that is no file, no PEM, or another
  * kind of key. A key is a secret; its text is wiped from memory behind every use. */
-#include "history/ingest/head_key.h"
+#include "history/proofs/head_key.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -4,7 +4,7 @@
  *
  * A reader takes nothing that was not signed: a member that the signed form does not have is an
  * error, and so is one that is given twice. */
-#include "history/ingest/signed_head.h"
+#include "history/proofs/signed_head.h"
 
 #include <stdio.h>
 

@@ -7,8 +7,8 @@
 
 #include <cmocka.h>
 
-#include "history/ingest/signed_head.h"
 #include "history/journal/chain.h"
+#include "history/proofs/signed_head.h"
 
 #define NOW 1800000000123u
 

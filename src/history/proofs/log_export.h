@@ -4,7 +4,7 @@
 #ifndef INGEST_HISTORY_LOG_EXPORT_H
 #define INGEST_HISTORY_LOG_EXPORT_H
 
-#include "history/ingest/log_proof.h"
+#include "history/proofs/log_proof.h"
 
 /* A 32 MiB event can be over five times as long in canonical form. */
 #define EVENT_LINE_BYTES_MAX (256u << 20)

@@ -13,7 +13,7 @@
 
 #include <cmocka.h>
 
-#include "history/ingest/head_key.h"
+#include "history/proofs/head_key.h"
 #include "os/os.h"
 #include "tests/lib/faults.h"
 #include "tests/lib/modeldisk.h"

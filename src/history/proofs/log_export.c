@@ -1,7 +1,7 @@
 /* An inclusion proof holds the hashes of everything to the left of its event. The verifier starts
  * from those of the first proof and adds each event. The result equals those of the last proof plus
  * its event only if the events are exactly the tree's leaves between the two. */
-#include "history/ingest/log_export.h"
+#include "history/proofs/log_export.h"
 
 #include <inttypes.h>
 
