@@ -1,4 +1,4 @@
-"""The servers that bench/workloads/w5.py measures, and how what they acknowledged is checked.
+"""The servers that bench/workloads/upload.py measures, and how what they acknowledged is checked.
 
 A server is started on an empty directory for each measurement, so that nothing but it has data
 there. Uploads of one large file go through curl, small ones through bench/upload_load.
@@ -125,7 +125,7 @@ class Server(p.Peer):
     def start(self):
         self.acks_files = []
         self.acked = []  # of large uploads
-        # Where `data` asks for it (w5.py), ext4 chooses the block group by the name.
+        # Where `data` asks for it (upload.py), ext4 chooses the block group by the name.
         self.dir = self.s.data / f"{self.name}-{time.monotonic_ns()}"
         super().start()
 

@@ -1,5 +1,5 @@
 /* follow_load: reads the history as fast as it comes, and measures how far followers are behind the
- * commit (bench/workloads/w4.py).
+ * commit (bench/workloads/follow.py).
  *
  *   follow_load replay --port P     pages of NDJSON to the end; body bytes a second
  *   follow_load follow --port P     one follower from the beginning until caught_up; the same

@@ -15,7 +15,7 @@ import tempfile
 
 from bench.workloads import history
 from bench.peers import peers as p
-from bench.workloads import w9
+from bench.workloads import restart as w9
 from bench.workloads.run import begin_data
 
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """W3: PostHog batches of 50 posthog-js events on 10 million receipts (bench/README.md).
 
-  python3 -m bench.workloads.w3 BUILD
+  python3 -m bench.workloads.capture BUILD
 
 A round measures, for random and for version-7 UUIDs, each peer on a database of its own: Tallyman
 at every width, plain and compressed, the plain SQLite schema with two sizes of transaction,

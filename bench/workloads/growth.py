@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """W10: what grows with the history (bench/README.md).
 
-  python3 -m bench.workloads.w10 BUILD
+  python3 -m bench.workloads.growth BUILD
 
 One server is filled to 1 million events, to 10 million and so on up to EVENTS. At each size:
 memory, descriptors, appends at 16 connections, the answer to old batches that are sent again, and

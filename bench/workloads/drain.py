@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """W7: draining the queue into the embedded engine, alone and beside intake (bench/README.md).
 
-  python3 -m bench.workloads.w7 BUILD
+  python3 -m bench.workloads.drain BUILD
 
 First intake's peak with the engine off; a quarter of it is the rate of what follows, at which
 requests are due at even distances (open loop). Then, each on a fresh copy of INTO queued events:

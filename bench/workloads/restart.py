@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """W9: restart after kill -9 at full load on a long journal (bench/README.md).
 
-  python3 -m bench.workloads.w9 BUILD
+  python3 -m bench.workloads.restart BUILD
 
 GIB of journal are written through the server. Then, again and again: a load of large batches, kill
 -9 in the middle of it, and a start that is timed until the newest acknowledged batch can be read

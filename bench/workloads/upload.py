@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """W5: uploads by tus: large files, eight at once, small files to a synced receipt (README.md).
 
-  python3 -m bench.workloads.w5 BUILD
+  python3 -m bench.workloads.upload BUILD
 
 A round measures each step with each server, every second round backwards: one large file of each
 size with curl and, with the same bytes once more, how long the answer takes after the last byte;

@@ -3,7 +3,7 @@
 an upload of many requests; appends beside a steady upload, and beside deliveries; memory with many
 uploads open.
 
-  python3 -m bench.workloads.w6 BUILD
+  python3 -m bench.workloads.upload_resume BUILD
 
 A cut ends the connection in the middle of a PATCH, by a reset or an end, at a random byte; then
 HEAD, on a new connection, tells where to go on. No offset may be below one that was told before.

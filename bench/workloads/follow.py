@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """W4: reading the history, and how far followers are behind the commit (bench/README.md).
 
-  python3 -m bench.workloads.w4 BUILD
+  python3 -m bench.workloads.follow BUILD
 
 A history of EVENTS events is read whole: by replay and by a follower, from the page cache, and after
 the files were dropped from it; beside it the same bytes by sendfile, PostgreSQL's COPY of as
