@@ -11,7 +11,7 @@ import pytest
 
 from conftest import tallyman
 from live_files import live_paths
-from test_artifact_verify import Door
+from upload_server import Door
 from waiting import HANG_SECONDS
 
 pytestmark = [pytest.mark.no_engine, pytest.mark.no_asan]

@@ -12,7 +12,7 @@ from capture_kit import Door
 from conftest import BINARY
 from contract import Contract
 from mutation_client import Client
-from test_cli import on_terminal
+from command_line import on_terminal
 from waiting import wait_for
 
 YESTERDAY = datetime.datetime.now(datetime.timezone.utc).date() - datetime.timedelta(days=1)

@@ -12,7 +12,7 @@ from artifact_world import ENV
 from backup_kit import remote  # noqa: F401 (a fixture)
 from capture_world import traced
 from conftest import BINARY
-from test_backup import CALLS, World, backup, check_queue, opened, restore, tree
+from backup_world import CALLS, World, backup, check_queue, opened, restore, tree
 from test_disk_reserve import problems
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
 from tracer import parse, wrapper

@@ -3,7 +3,7 @@ import pytest
 from backup_kit import IMPAIRED, problems, remote  # noqa: F401 (a fixture)
 from file_delivery import running
 from real_minio import S3Relay
-from test_ledger import ARCHIVE, Files
+from ledger_files import ARCHIVE, Files
 from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine

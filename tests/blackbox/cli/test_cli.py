@@ -2,13 +2,10 @@
 
 TALLYMAN names the binary under test.
 """
-import contextlib
 import json
 import os
 import pathlib
-import pty
 import resource
-import select
 import signal
 import subprocess
 import time
@@ -17,22 +14,11 @@ import pytest
 
 from fake_server import Cut, Drip, Fake, Hang, Journal, Reply, Reset, error, event_id
 from waiting import HANG_SECONDS, wait_for
+from command_line import TALLYMAN, clean_environment, on_terminal, run
 
 pytestmark = pytest.mark.no_engine
 
-TOP = pathlib.Path(__file__).resolve().parents[3]
-TALLYMAN = os.environ.get("TALLYMAN", str(TOP / "build" / "tallyman"))
 VERBS = ["serve", "append", "replay", "streams", "verify", "status", "version"]
-
-
-def clean_environment(extra=None):
-    kept = {k: v for k, v in os.environ.items() if not k.startswith("TALLYMAN") and not k.lower().endswith("_proxy")}
-    return {**kept, **(extra or {})}
-
-
-def run(*args, input=b"", env=None, cwd=None, timeout=HANG_SECONDS, **more):
-    return subprocess.run([TALLYMAN, *map(str, args)], input=input, env=clean_environment(env), cwd=cwd,
-                          capture_output=True, timeout=timeout, **more)
 
 
 def event(n, **members):
@@ -966,20 +952,6 @@ def test_closed_standard_descriptors(tmp_path):
         assert done.returncode == 1
         assert b"cannot write to standard output: Bad file descriptor" in done.stderr
         assert len(fake.requests) == 1
-
-
-def on_terminal(command, stdout_too=True, stdout=None):
-    """Runs it with standard error (and output) on a terminal; returns its exit code and what the terminal showed."""
-    master, slave = pty.openpty()
-    process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=slave if stdout_too else stdout, stderr=slave,
-                               env=clean_environment())
-    os.close(slave)
-    shown = b""
-    with contextlib.suppress(OSError):  # EIO once the command has ended
-        while select.select([master], [], [], HANG_SECONDS)[0] and (got := os.read(master, 65536)):
-            shown += got
-    os.close(master)
-    return process.wait(HANG_SECONDS), shown
 
 
 def test_streams_table_on_a_terminal(tmp_path):

@@ -3,7 +3,7 @@ import json
 
 import pytest
 from conftest import BINARY, Server, batch, event, tallyman
-from test_cli import on_terminal
+from command_line import on_terminal
 from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine

@@ -1,6 +1,5 @@
 """Every command's help ends with examples, which are listed in src/cli/help.c."""
 import contextlib
-import functools
 import json
 import os
 import pty
@@ -10,20 +9,9 @@ import subprocess
 import pytest
 
 from conftest import BINARY
-from test_cli import run
+from command_line import commands_in, help_of, run
 
 pytestmark = pytest.mark.no_engine
-
-
-@functools.cache
-def help_of(command):
-    done = run(*command.split(), "--help")
-    assert (done.returncode, done.stderr) == (0, b""), command
-    return done.stdout.decode()
-
-
-def commands_in(text):
-    return re.findall(r"^  ([a-z].*?)  ", text, re.M)
 
 
 def test_options_name_their_choices_and_defaults():

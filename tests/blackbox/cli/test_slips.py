@@ -7,8 +7,7 @@ import subprocess
 
 import pytest
 from conftest import BINARY, batch, event, tallyman
-from test_cli import run
-from test_help import commands_in, help_of
+from command_line import commands_in, help_of, run
 from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine

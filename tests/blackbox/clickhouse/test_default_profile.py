@@ -8,8 +8,8 @@ from clickhouse_relay import OldVersion, Relay
 from conftest import ROOT
 from real_clickhouse import HOSTILE, settings_xml
 from shard_site import Site, crowd
-from test_session_table import PERIOD
-from test_shard_answers import QUERIES, REPORTS, compare, fill, queries, segment_visits, visits
+from session_site import PERIOD
+from compared_answers import QUERIES, REPORTS, compare, fill, queries, segment_visits, visits
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration

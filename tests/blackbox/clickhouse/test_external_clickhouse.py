@@ -8,7 +8,7 @@ from clickhouse_relay import Relay
 from conftest import free_port, tallyman
 from fake_clickhouse import CUT, DROP_AFTER_COMMIT, Answer, script
 from real_clickhouse import TABLE, RealClickHouse
-from test_sink import World
+from sink_world import World
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration

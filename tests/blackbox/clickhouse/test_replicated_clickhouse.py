@@ -5,30 +5,18 @@ import re
 
 import pytest
 from clickhouse_relay import Relay
-from conftest import free_port, tallyman
+from conftest import tallyman
 from fake_clickhouse import Error, script
 from mutation_client import Client
-from real_clickhouse import RealClickHouse
 from waiting import wait_for
+import simulated_replica
+from simulated_replica import create
+
+replica = simulated_replica.replica
 
 pytestmark = pytest.mark.integration
 
-KEEPER = "<zookeeper><implementation>testkeeper</implementation></zookeeper><macros><replica>a</replica></macros>"
 REPLICATION = r" ON CLUSTER 'main'|Replicated|'/clickhouse/[^']*', '{replica}'(, )?"
-
-
-@pytest.fixture(scope="module")
-def replica(tmp_path_factory):
-    profiles = {"strict": "<insert_quorum>3</insert_quorum>"}
-    with RealClickHouse(tmp_path_factory.mktemp("replica"), free_port(), profiles, KEEPER) as started:
-        create(started, "tallyman")
-        yield started
-
-
-def create(replica, database):
-    for sql in tallyman("clickhouse", "ddl", "--cluster", "main", "--database", database).stdout.splitlines():
-        assert "ON CLUSTER main" in replica.sql(f"SELECT formatQuery($s${sql}$s$)")
-        replica.sql(sql.replace(" ON CLUSTER 'main'", ""))
 
 
 def warning(make_server, replica, name):

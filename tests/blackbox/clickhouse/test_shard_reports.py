@@ -9,8 +9,8 @@ from clickhouse_relay import Relay, refusal
 from mutation_client import TABLE
 from session_checks import STORED, ask, stored_events, too_many_events
 from shard_site import Site
-from test_session_table import PERIOD, view
-from test_shard_answers import first_difference
+from session_site import PERIOD, view
+from compared_answers import first_difference
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 

@@ -22,7 +22,7 @@ from person_client import event
 from real_minio import S3Relay
 from real_postgres import Postgres
 from stored_text import holders
-from test_user_erasure import Erasures, places
+from user_erasures import Erasures, places
 from waiting import HANG_SECONDS, wait_for
 from webhook_kit import Hook, receiving
 

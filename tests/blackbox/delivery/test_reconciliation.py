@@ -9,47 +9,17 @@ from clickhouse_faults import Snapshot, lose_parts
 from conftest import tallyman
 from mutation_client import TABLE, edit_database
 from person_client import event
-from real_shards import RealShards
 from shard_site import Site, remove_old_parts_soon, uuids
-from waiting import HANG_SECONDS, wait_for
+from waiting import wait_for
+from reconciliation_kit import EVERYWHERE, LOST, ON_BOTH, check_clean, check_loss, column, externals, users, visible
 
 pytestmark = pytest.mark.costly
-LOST = "engine_events_lost"
-EVERYWHERE = pytest.mark.parametrize("server", ["embedded", "external", "shards"], indirect=True)
-ON_BOTH = pytest.mark.parametrize("server", ["embedded", "external"], indirect=True)
 
 
 @pytest.fixture
 def server(request):
     with serving(getattr(request, "param", "external")) as started:
         yield started
-
-
-def externals(server):
-    return list(server.clickhouse) if isinstance(server.clickhouse, RealShards) else [server.clickhouse] * bool(
-        server.clickhouse)
-
-
-def column(server, statement):
-    return sorted(line for each in externals(server) or [server] for line in each.sql(statement).split())
-
-
-def visible(site):
-    return column(site.server, f"SELECT uuid FROM {TABLE} FINAL WHERE project = '{site.name}'")
-
-
-def users(count):
-    return [event(f"user{n}") for n in range(count)]
-
-
-def check_loss(site, text):
-    assert text in site.server.cli("wait", "--timeout", str(HANG_SECONDS), check=1).stderr
-    assert text in site.problems()[LOST] and site.delivery()["events_lost"]
-
-
-def check_clean(site):
-    site.server.settle()
-    assert not site.problems().keys() & {LOST, "events_removed", "engine_unchecked"}
 
 
 @EVERYWHERE

@@ -1,10 +1,10 @@
 """One row that ClickHouse always fails on holds up no other event, mutation or person."""
 import pytest
-import test_mutations
+import mutation_server
 from person_client import Persons, event
 from waiting import wait_for
 
-shared_server = test_mutations.shared_server
+shared_server = mutation_server.shared_server
 NUMERIC = "toUInt32(JSONExtractString(properties, 'n')) < 100"  # raises code 6 for "abc"
 
 

@@ -6,7 +6,7 @@ import pytest
 from both_engines import EAGER
 from clickhouse_relay import Relay
 from session_checks import stored_events
-from test_session_table import Site, view
+from session_site import Site, view
 from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly]

@@ -21,8 +21,8 @@ from capture_world import is_alive, wait_gone
 from conftest import Server
 from fake_archive import Fault, FakeArchive, bad_gateway, cut, lost_answer, slow_down
 from live_files import live_paths
-from test_artifact_kill import end
-from test_merged_packages import check_payload, warc_files
+from upload_server import end
+from warc_packages import check_payload, warc_files
 from waiting import wait_for
 from world import SANITIZED
 

@@ -12,7 +12,7 @@ from backup_kit import Remote
 from conftest import BINARY
 from deleted_files import FLAGS, Files, Upload
 from disk_site import merging, warc
-from test_adopt import Canner, adopt
+from canner_directory import Canner, adopt
 from waiting import HANG_SECONDS, wait_for
 from webhook_kit import Hook, receiver, start  # noqa: F401 (fixtures)
 

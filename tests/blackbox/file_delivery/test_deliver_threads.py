@@ -12,7 +12,7 @@ import sqlite3
 
 import pytest
 
-from test_deliver import World, arrived, control, tree, world  # noqa: F401 (fixtures)
+from deliver_world import World, arrived, control, tree, world  # noqa: F401 (fixtures)
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]

@@ -8,8 +8,8 @@ import pytest
 from artifact_world import ENV, Artifacts
 from backup_kit import problems
 from conftest import BINARY, tallyman
-from test_backup import flip
-from test_merged_packages import Warcs, warc_files
+from backup_world import flip
+from warc_packages import Warcs, warc_files
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine

@@ -3,7 +3,7 @@ import shutil
 
 import pytest
 from file_delivery import running
-from test_retention import change, delivered, problems
+from file_steps import change, delivered, problems, restore
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -13,13 +13,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 def world(workdir):
     with running(workdir) as started:
         yield started
-
-
-def restore(world):
-    assert world.server.stop() == 0
-    world.cli("backup", world.workdir / "backup")
-    shutil.rmtree(world.data)
-    return world.cli("restore", world.workdir / "backup", "--verify").stdout
 
 
 def test_missing_files_are_delivered_again(world):

@@ -10,8 +10,9 @@ import sqlite3
 import pytest
 from fake_archive import Fault
 from file_delivery import running
-from test_merged_packages import warc_files
+from warc_packages import warc_files
 from waiting import wait_for
+from file_steps import change, delivered, problems
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -20,21 +21,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 def world(tmp_path_factory):
     with running(tmp_path_factory.mktemp("retention")) as started:
         yield started
-
-
-def delivered(world, place, content=None):
-    file = world.accept(place, content, "a.bin")
-    world.wait_state(file, "verified")
-    return file
-
-
-def change(world, place, *options):
-    return world.cli("project", "set", place.name, *options).stdout
-
-
-def problems(world, place):
-    listed = world.server.get("/api/v1/status", unix=True).json["problems"]
-    return {problem["code"]: problem["detail"] for problem in listed if problem["subject"] == place.name}
 
 
 @contextlib.contextmanager

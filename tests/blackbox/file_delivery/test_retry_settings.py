@@ -11,8 +11,9 @@ from archive_items import COLLECTION
 from conftest import BINARY
 from fake_archive import Fault, lost_answer
 from file_delivery import running
-from test_merged_packages import warc_files
+from warc_packages import warc_files
 from waiting import HANG_SECONDS, wait_for
+from file_steps import stranded_file
 
 pytestmark = pytest.mark.integration
 
@@ -21,16 +22,6 @@ pytestmark = pytest.mark.integration
 def world(tmp_path_factory):
     with running(tmp_path_factory.mktemp("files")) as started:
         yield started
-
-
-def stranded_file(world, *options, content=None):
-    """A file whose directory is gone, in a project that now has another. Returns the file and the new directory."""
-    old, new = world.directory_project(*options), world.new_directory()
-    old.rmdir()
-    file = world.accept(old, content, "a.bin")
-    world.wait_state(file, "retry_wait")
-    world.cli("project", "set", old.name, "--directory", new)
-    return file, new
 
 
 def test_retry_delivers_to_the_new_directory(world):

@@ -16,7 +16,7 @@ from artifact_world import BODY, TUS, Reply
 from conftest import SCRATCH, Server
 from file_delivery import NAMES, FileDelivery
 from real_minio import S3Relay, credentials_file
-from test_upload_folders import hashed, put
+from file_steps import hashed, put
 from waiting import HANG_SECONDS, wait_for
 
 TWO_PARTS = (64 << 20) + 1

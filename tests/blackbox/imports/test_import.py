@@ -10,33 +10,19 @@ import time
 import pytest
 
 from capture_kit import rfc3339, serving
-from conftest import BINARY, ROOT, tallyman
+from conftest import BINARY, tallyman
 from export_client import ENV, Export, server_flags
 from mutation_client import Client
 from person_client import Persons, event, identify
 from real_minio import S3Relay
 from waiting import HANG_SECONDS, wait_for
-
-SAMPLES = [ROOT / "tests/fuzz/corpus/import" / name for name in ("posthog", "segment", "tallyman")]
+from import_kit import SAMPLES, line, run
 
 
 @pytest.fixture(scope="module")
 def shared():
     with serving() as running:
         yield running
-
-
-def line(name="e", **members):
-    return json.dumps({"event": str(name), "distinct_id": "d", "timestamp": "2024-01-31T12:00:00Z", **members}) + "\n"
-
-
-def run(server, project, *args, check=0, **kw):
-    """Returns (imported, duplicates, invalid) and the messages."""
-    result = server.cli("import", "--project", project.name, "--json", *args, check=check, **kw)
-    assert result.stdout, result.stderr
-    totals = json.loads(result.stdout)
-    assert totals.pop("complete") == (check != 1)
-    return tuple(totals.values()), result.stderr
 
 
 def test_exports_keep_their_times_and_ids_and_are_imported_once(shared, workdir):

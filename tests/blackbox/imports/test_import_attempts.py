@@ -17,9 +17,9 @@ from capture_kit import rfc3339
 from conftest import BINARY, ROOT
 from mutation_client import edit_database
 from person_client import Persons, event, identify
-from test_import import line
-from test_import_options import HEADER, dry_run, each_format, load
-from test_import_services import lines, umami
+from import_kit import line
+from import_options import HEADER, dry_run, each_format, load
+from import_services import lines, umami
 from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.costly

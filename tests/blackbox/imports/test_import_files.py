@@ -1,24 +1,15 @@
 """tallyman import --dry-run: CSV as people save it, and ZIP archives."""
 import gzip
-import io
 import json
 import zipfile
 
 import pytest
 
-from conftest import ROOT, tallyman
+from conftest import tallyman
+from import_files import SAMPLES, archive
 
-SAMPLES = ROOT / "tests/fuzz/corpus/import_convert"
 HEADER = "event,distinct_id,timestamp,note\n"
 ROW = "order,007,2024-01-31 12:00:00,Zoë\n"
-
-
-def archive(members, method=zipfile.ZIP_DEFLATED):
-    out = io.BytesIO()
-    with zipfile.ZipFile(out, "w", method) as writer:
-        for name, content in members.items():
-            writer.writestr(name, content)
-    return out.getvalue()
 
 
 @pytest.fixture

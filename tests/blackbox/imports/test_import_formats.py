@@ -1,7 +1,6 @@
 """tallyman import: the files and folders that PostHog and Segment export, and those it cannot read."""
 import gzip
 import json
-import pathlib
 import random
 import shutil
 
@@ -9,10 +8,8 @@ import pytest
 
 from capture_kit import serving
 from compressors import brotli, zstd
-from test_import import SAMPLES, line, run
+from import_kit import PARQUET, SAMPLES, line, run
 
-# Written by pyarrow with the columns and types of PostHog's S3 batch export, and zstd compression.
-PARQUET = pathlib.Path(__file__).with_name("posthog_events.parquet")
 # PostHog's file names hold the interval, and a suffix for the compression inside a Parquet file.
 INTERVAL = "2024-01-31T00:00:00+00:00-2024-02-01T00:00:00+00:00"
 

@@ -13,12 +13,11 @@ from capture_kit import rfc3339
 from conftest import free_port, tallyman
 from export_client import server_flags
 from person_client import Persons, event
-from test_import import line, run
-from test_import_formats import PARQUET
-from test_import_services import NOON, amplitude, lines, mixpanel, umami
+from import_kit import PARQUET, line, run
+from import_services import NOON, lines, mixpanel, umami
+from import_options import HEADER, dry_run, each_format, load
 
 pytestmark = pytest.mark.costly
-HEADER = "event,distinct_id,timestamp,order_id,state\n"
 
 
 @pytest.fixture(scope="module", params=[*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
@@ -34,28 +33,9 @@ def client(server):
     return project
 
 
-def load(client, text, *flags, check=0):
-    return run(client.server, client, "-", *flags, input=text, check=check)
-
-
-def dry_run(client, text, *flags):
-    return client.server.cli("import", client.name, "--dry-run", "-", *flags, input=text, check=0).stderr
-
-
 def stored_times(client):
     client.settle()
     return {row["distinct_id"]: row["timestamp"][:19].replace("T", " ") for row in client.view("events")}
-
-
-def each_format(when):
-    """One event in each, with the format as its user."""
-    seconds = int(dt.datetime.fromisoformat(when + "+00:00").timestamp())
-    return [f"{HEADER}e,csv,{when},1,paid\n", lines([mixpanel("e", "mixpanel", seconds)]),
-            lines([amplitude("amplitude", None, event_time=when)]), umami("umami,,1,,/,").replace("2024-01-31", when),
-            line(distinct_id="json", timestamp=when, properties='{"a":1}'),
-            line(distinct_id="posthog", timestamp=when, uuid=str(uuid.uuid4())),
-            lines([{"type": "page", "userId": "segment", "originalTimestamp": when, "messageId": when}]),
-            lines([{"type": "page", "userId": "bare", "timestamp": when}])]
 
 
 def test_before_leaves_out_later_events_but_not_persons_or_errors(client):

@@ -10,7 +10,7 @@ from capture_kit import rfc3339
 from conftest import verify
 from mutation_client import edit_database
 from person_client import Persons, event, identify
-from test_import import run
+from import_kit import run
 
 PAST = 1_700_000_000
 

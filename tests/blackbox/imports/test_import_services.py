@@ -7,20 +7,15 @@ import uuid
 
 import pytest
 
-from both_engines import engines, serving
 from person_client import Persons
-from test_import import line, run
-from test_import_files import SAMPLES, archive
+from import_kit import line, run
+from import_files import SAMPLES, archive
+import import_services
+from import_services import DAY, NOON, amplitude, lines, load, mixpanel, umami
+
+server = import_services.server
 
 pytestmark = pytest.mark.costly
-DAY = {"from": "2024-01-31", "to": "2024-01-31"}
-NOON = 1706702400
-
-
-@pytest.fixture(scope="module", params=[*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
-def server(request):
-    with serving(request.param, "--capture-batch-events-max", "16") as running:
-        yield running
 
 
 @pytest.fixture
@@ -28,14 +23,6 @@ def client(server):
     project = Persons(server)
     server.allow_queries()
     return project
-
-
-def lines(records):
-    return "".join(json.dumps(record) + "\n" for record in records)
-
-
-def load(client, text, check=0):
-    return run(client.server, client, "-", input=text, check=check)[0]
 
 
 def check_traffic(client, totals, **visitors):
@@ -48,13 +35,6 @@ def check_traffic(client, totals, **visitors):
 def funnel(client):
     steps = client.call("get-funnel", "funnel", 200, {**DAY, "steps": ["$pageview", "signup"]})["steps"]
     return [step["persons"] for step in steps]
-
-
-def mixpanel(name, user, time=NOON, **properties):
-    """Property names get a dollar sign."""
-    return {"event": name, "properties": {
-        "time": time, "distinct_id": user, "$insert_id": "same", "mp_country_code": "DE",
-        **{"$" + key: value for key, value in properties.items()}}}
 
 
 def test_mixpanel(client):
@@ -137,15 +117,6 @@ def test_umami(client, workdir):
     check_traffic(client, (2, 3, 4), pages={"/": 2, "/pricing": 1}, referrers={"news.example": 1, "$direct": 2},
                   campaigns={"spring sale": 2}, countries={"DE": 1, "NA": 1}, devices={"Desktop": 1, "Mobile": 1})
     assert funnel(client) == [2, 1]
-
-
-def amplitude(user, device, **fields):
-    return {"event_type": "e", "event_time": "2024-01-31 12:00:00", "user_id": user, "device_id": device, **fields}
-
-
-def umami(*rows):
-    return "event_id,created_at,session_id,distinct_id,event_type,event_name,url_path,screen\n" + "".join(
-        f"{uuid.uuid4()},2024-01-31,{row}\n" for row in rows)
 
 
 def senders(client):

@@ -9,7 +9,7 @@ import pytest
 
 from capture_kit import rfc3339
 from person_client import Persons
-from test_import_services import DAY, NOON, lines, load, server  # noqa: F401
+from import_services import DAY, NOON, lines, load, server  # noqa: F401
 
 pytestmark = pytest.mark.costly
 HOST = "shop.example"

@@ -12,7 +12,7 @@ from person_client import event
 from real_minio import S3Relay
 from shard_site import Site, uuids
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
-from test_reconciliation import EVERYWHERE, externals, users, visible
+from reconciliation_kit import EVERYWHERE, externals, users, visible
 from waiting import wait_for
 from webhook_kit import Hook, receiver, wait_for_metrics  # noqa: F401 (a fixture)
 

@@ -5,7 +5,7 @@ import pytest
 import webhook_kit
 from artifact_world import BODY, ENV, TUS
 from mutation_client import Client
-from test_merged_packages import warc_files
+from warc_packages import warc_files
 from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly, pytest.mark.no_engine]

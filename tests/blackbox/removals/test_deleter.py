@@ -3,7 +3,7 @@ import pytest
 from clickhouse_relay import Relay, refusal
 from mutation_client import TABLE
 from person_client import Persons, event
-from test_replicated_clickhouse import replica  # noqa: F401 (a fixture)
+from simulated_replica import replica  # noqa: F401 (a fixture)
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration

@@ -4,18 +4,11 @@ import json
 import uuid
 
 import pytest
-from both_engines import engines, serving
-from conftest import verify
 from mutation_client import TABLE, Client
 from waiting import wait_for
+import mutation_server
 
-
-@pytest.fixture(scope="module", params=engines(pytest.mark.slow))
-def shared_server(request):
-    with serving(request.param) as server:
-        yield server
-        assert server.stop() == 0, server.log
-        assert verify(server.data)["ok"]
+shared_server = mutation_server.shared_server
 
 
 @pytest.fixture

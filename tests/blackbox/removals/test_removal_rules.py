@@ -9,7 +9,7 @@ from conftest import ROOT, tallyman
 from mutation_client import TABLE, Client, edit_database
 from person_client import event
 from shard_site import Site, uuids
-from test_reconciliation import EVERYWHERE, ON_BOTH, check_clean, check_loss, column, externals, users, visible
+from reconciliation_kit import EVERYWHERE, ON_BOTH, check_clean, check_loss, column, externals, users, visible
 from waiting import wait_for
 from wrong_clock import restart_with_clock
 

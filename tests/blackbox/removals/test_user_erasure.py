@@ -10,9 +10,10 @@ from both_engines import engines, serving
 from conftest import verify
 from live_files import live_contents
 from mutation_client import TABLE, edit_database
-from person_client import Persons, event, identify
+from person_client import event, identify
 from shard_site import remove_old_parts_soon
 from waiting import wait_for
+from user_erasures import Erasures, places
 
 
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))
@@ -23,35 +24,11 @@ def shared(request):
         assert verify(server.data)["ok"]
 
 
-class Erasures(Persons):
-    def erase_user(self, user, *flags):
-        return json.loads(self.cli("erase", user, "--yes", "--json", *flags).stdout)
-
-    def start(self, user, status=202, key=None, **more):
-        return self.call("erase-user", "user-erasures", status, {"user": user, **more}, key)
-
-    def show(self, erasure, status=200):
-        return self.call("get-user-erasure", f"user-erasures/{erasure['erasure_id']}", status)
-
-    def wait(self, erasure, state="done"):
-        return wait_for(lambda: (found := self.show(erasure))["state"] == state and found)
-
-    def view(self, name):
-        return self.request("POST", "query", {"sql": f"SELECT * FROM {name}"}).json["data"]
-
-    def users(self):
-        return sorted(row["distinct_id"] for row in self.rows("distinct_id"))
-
-
 @pytest.fixture
 def client(shared):
     made = Erasures(shared, shared.sql)
     shared.allow_queries()
     return made
-
-
-def places(report, state):
-    return {row["place"]: row.get("count") for row in report["places"] if row["state"] == state}
 
 
 def test_a_user_is_erased_with_all_ids_and_every_place_is_reported(client):

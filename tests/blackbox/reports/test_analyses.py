@@ -10,16 +10,10 @@ from access_kit import tool_call, unpack
 from both_engines import EAGER, engines, serving
 from mutation_client import Client
 from sample_visits import ODD, Sample
+from analysis_kit import ALL, SAMPLE, analyze, check, send
 
-SAMPLE = Sample(seed=1, people=240)
 BERLIN = {"from": "2025-03-24", "to": "2025-04-08", "timezone": "Europe/Berlin"}
-ALL = {"from": "2025-03-05", "to": "2025-04-20"}
 slow = pytest.mark.slow
-
-
-def send(client, sample):
-    assert client.request("POST", "/batch", {"api_key": client.token, "batch": sample.posthog}).status == 200
-    assert client.request("POST", "/v1/batch", {"writeKey": client.token, "batch": sample.segment}).status == 200
 
 
 @pytest.fixture(scope="module", params=engines(slow))
@@ -33,23 +27,6 @@ def client(request):
         send(client, SAMPLE)
         server.settle()
         yield client
-
-
-def analyze(client, kind, request, status=200):
-    return client.call(f"get-{kind}", kind, status, request)
-
-
-def check(client, kind, request, events=SAMPLE.events):
-    response = analyze(client, kind, request)
-    entered = {}
-    for step in response.get("steps", []):
-        share = step["persons"] / entered.setdefault(step["value"], step["persons"])
-        assert step.pop("percent") == pytest.approx(100 * share, abs=0.051)
-    expected = getattr(sample_visits, kind)(events, request)
-    assert all(expected.values()), "the sample must have data for this request"
-    assert {name: response[name] for name in expected} == expected
-    assert "failed on the session table" not in client.server.log
-    return response
 
 
 @pytest.mark.parametrize("request_", [

@@ -5,7 +5,7 @@ import pytest
 import sample_visits
 from both_engines import EAGER, engines, serving
 from mutation_client import Client
-from test_analyses import ALL, analyze, check, send
+from analysis_kit import ALL, analyze, check, send
 
 pytestmark = pytest.mark.costly
 SAMPLE = sample_visits.Sample(seed=3, people=120)

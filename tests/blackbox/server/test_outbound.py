@@ -10,8 +10,8 @@ import pytest
 from conftest import tallyman
 from fake_archive import FakeArchive
 from fake_clickhouse import FakeClickHouse
-from test_archive_tls import ACCESS, SECRET, Tls, certificate, deliver_one, delivery, pump
-from test_sink import World
+from tls_archive import ACCESS, SECRET, Tls, certificate, deliver_one, delivery, pump
+from sink_world import World
 from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]

@@ -10,14 +10,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-import test_setup
+import setup_proxies
 from conftest import free_port
 from test_restart import Service
-from test_setup import Files, Public, caddy, nginx, running_proxy
+from setup_proxies import Files, Public, caddy, nginx, running_proxy
 from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
-files, deployment = test_setup.files, test_setup.deployment
+files, deployment = setup_proxies.files, setup_proxies.deployment
 both_proxies = pytest.mark.parametrize("proxy", [caddy, nginx])
 
 

@@ -1,7 +1,5 @@
 """An events_v2 in UUID order is replaced by one in time order, without losing or changing an event."""
 import contextlib
-import fcntl
-import os
 import random
 import re
 import shutil
@@ -10,42 +8,13 @@ import pytest
 from clickhouse_relay import Relay
 from conftest import kill_with_children, tallyman
 from mutation_client import TABLE
-from old_events import fill, summary
+from old_events import summary
 from stored_text import holders
-from test_query_table import OLD, Site, problems
+from query_table_site import OLD, problems
 from waiting import wait_for
+from old_site import NEXT, OldSite
 
-NEXT = f"{TABLE}_next"
 pytestmark = pytest.mark.integration
-
-
-class OldSite(Site):
-    def __init__(self, make_server, clickhouse=None, url=None, rows=300):
-        super().__init__(make_server, clickhouse, url, mode="off")
-        assert not self.is_sorted()
-        fill(self.sql, rows)
-
-    def tables(self):
-        return self.sql("SELECT name FROM system.tables WHERE database = 'tallyman' AND name LIKE 'events%'").split()
-
-    def finish(self, expected):
-        self.wait()
-        assert self.is_sorted() and self.tables() == ["events_v2"]
-        assert summary(self.sql) == expected
-        assert problems(self.server) == {}
-
-    @contextlib.contextmanager
-    def before_the_exchange(self):
-        """Holds the lock of a backup, so the migration stops after it has compared every month."""
-        lock = os.open(self.server.data / "engine/data", os.O_RDONLY)
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            self.restart()
-            wait_for(lambda: b"is using a copy" in self.request("POST", "/api/v1/wait", {"timeout": 1}).body)
-            assert not self.is_sorted()
-            yield
-        finally:
-            os.close(lock)
 
 
 @pytest.mark.parametrize("engine, rows", [("embedded", 300), ("external", 300),

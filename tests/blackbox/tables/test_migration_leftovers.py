@@ -12,7 +12,7 @@ from old_events import fill, summary
 from real_clickhouse import RealClickHouse
 from real_shards import RealShards
 from released_tables import add_released_tables
-from test_migration import NEXT, OldSite
+from old_site import NEXT, OldSite
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly]

@@ -8,7 +8,7 @@ from both_engines import EAGER, serving
 from clickhouse_relay import OldVersion, Relay, forward, refusal
 from mutation_client import TABLE
 from session_checks import STORED, stored_events, stored_versions
-from test_session_table import Site, view
+from session_site import Site, view
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration

@@ -8,7 +8,7 @@ import upgrade_support as support
 from contract import Contract
 from export_client import Export
 from person_client import Persons
-from test_archive_tls import pump
+from tls_archive import pump
 from waiting import wait_for
 from webhook_kit import Hook, receiving
 

@@ -27,6 +27,7 @@ from conftest import ROOT
 from live_files import live_copy
 from waiting import HANG_SECONDS, wait_for
 from world import SANITIZED
+from upload_server import end
 
 pytestmark = pytest.mark.no_engine
 
@@ -144,13 +145,6 @@ def start_again(world, rng, report):
             world.server.kill()
             report["killed while starting"] += 1
     world.server.start()
-
-
-def end(pid):
-    try:
-        os.kill(pid, signal.SIGKILL)
-    except ProcessLookupError:
-        pass
 
 
 def strike(world, rng, report, victim):

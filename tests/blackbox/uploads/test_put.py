@@ -19,8 +19,9 @@ import time
 import pytest
 
 from fake_tus import Cut, FakeTus, Instead, Lost, Raw, Slow, Stall, Tweak, encode, text, without
-from test_cli import TALLYMAN, clean_environment, on_terminal
+from command_line import TALLYMAN, on_terminal
 from waiting import HANG_SECONDS, wait_for
+from put_sender import Sender, receipts
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -30,48 +31,9 @@ SOON = [("Retry-After", "0")]
 ABC = "blake3:6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85"
 
 
-class Sender:
-    """Runs the verbs with sessions in a directory of the test."""
-
-    def __init__(self, path):
-        self.path = path
-        self.state = path / "state"
-        self.sessions = self.state / "tallyman" / "uploads"
-        self.env = {"XDG_STATE_HOME": str(self.state), "TALLYMAN_TOKEN": "secret-of-another-door"}
-
-    def file(self, name="data.bin", content=b"abc"):
-        file = self.path / name
-        file.write_bytes(content)
-        return file
-
-    def command(self, verb, *args):
-        return [TALLYMAN, verb, *map(str, args)], clean_environment(self.env)
-
-    def run(self, verb, *args, timeout=HANG_SECONDS, **more):
-        command, env = self.command(verb, *args)
-        return subprocess.run(command, env=env, capture_output=True, stdin=subprocess.DEVNULL, timeout=timeout, **more)
-
-    def put(self, fake, *args, **more):
-        return self.run("put", "--project", "demo", *fake.options, *args, **more)
-
-    def start(self, verb, *args):
-        command, env = self.command(verb, *args)
-        return subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, stdin=subprocess.DEVNULL)
-
-    def left(self):
-        return sorted(self.sessions.glob("*")) if self.sessions.exists() else []
-
-    def partial(self):
-        return sorted(self.sessions.glob("*.json"))
-
-
 @pytest.fixture
 def sender(tmp_path):
     return Sender(tmp_path)
-
-
-def receipts(done):
-    return [json.loads(line) for line in done.stdout.splitlines()]
 
 
 def check_accepted(fake, done, sender, content=b"abc", uploads=1):

@@ -7,7 +7,7 @@ import pytest
 
 from conftest import tallyman
 from fake_tus import FakeTus, Instead, Stall, Tweak
-from test_put import Sender, receipts
+from put_sender import Sender, receipts
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine

@@ -1,15 +1,11 @@
 """{{UPLOAD.KEY}} in `identifier` names a folder from the upload's metadata."""
-import hashlib
-import json
 import random
 import shutil
-from types import SimpleNamespace
 
 import pytest
 from file_delivery import running
-from test_merged_packages import warc_files
-from test_restored_files import restore
-from test_retry_settings import stranded_file
+from warc_packages import warc_files
+from file_steps import hashed, put, restore, stranded_file
 from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
@@ -22,17 +18,6 @@ MERGE = "--packager=mergewarc", "--package-target=1MiB", "--package-trigger=1MiB
 def world(workdir):
     with running(workdir) as started:
         yield started
-
-
-def put(world, project, *metadata):
-    source = world.workdir / "a.txt"
-    source.write_text("content")
-    receipt = json.loads(world.cli("put", project.name, source, *(f"--meta={pair}" for pair in metadata)).stdout)
-    return SimpleNamespace(id=receipt["object_id"])
-
-
-def hashed(value):
-    return "_" + hashlib.sha256(value.encode()).hexdigest()
 
 
 def wait_state(world, file, state):

@@ -1,0 +1,46 @@
+"""Runs `tallyman put`, and reads its receipts."""
+import json
+import subprocess
+
+from command_line import TALLYMAN, clean_environment
+from waiting import HANG_SECONDS
+
+
+class Sender:
+    """Runs the verbs with sessions in a directory of the test."""
+
+    def __init__(self, path):
+        self.path = path
+        self.state = path / "state"
+        self.sessions = self.state / "tallyman" / "uploads"
+        self.env = {"XDG_STATE_HOME": str(self.state), "TALLYMAN_TOKEN": "secret-of-another-door"}
+
+    def file(self, name="data.bin", content=b"abc"):
+        file = self.path / name
+        file.write_bytes(content)
+        return file
+
+    def command(self, verb, *args):
+        return [TALLYMAN, verb, *map(str, args)], clean_environment(self.env)
+
+    def run(self, verb, *args, timeout=HANG_SECONDS, **more):
+        command, env = self.command(verb, *args)
+        return subprocess.run(command, env=env, capture_output=True, stdin=subprocess.DEVNULL, timeout=timeout, **more)
+
+    def put(self, fake, *args, **more):
+        return self.run("put", "--project", "demo", *fake.options, *args, **more)
+
+    def start(self, verb, *args):
+        command, env = self.command(verb, *args)
+        return subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                                stdin=subprocess.DEVNULL)
+
+    def left(self):
+        return sorted(self.sessions.glob("*")) if self.sessions.exists() else []
+
+    def partial(self):
+        return sorted(self.sessions.glob("*.json"))
+
+
+def receipts(done):
+    return [json.loads(line) for line in done.stdout.splitlines()]
