@@ -137,7 +137,7 @@ def test_a_pipeline_that_was_deleted_later_is_not_resumed(start, receiver, workd
 
 
 @pytest.mark.no_engine
-@pytest.mark.parametrize("release", ["20aeac3", "17d18e1b"])
+@pytest.mark.parametrize("release", ["0.1.0", "0.4.0"])
 def test_a_backup_with_an_older_schema_is_compared(make_server, workdir, release):
     unpack(release, workdir)
     assert "from the start of the backup that ended at 2" in restore(workdir, "upgraded")

@@ -12,7 +12,7 @@ from waiting import HANG_SECONDS, wait_for
 
 DISK_MIB = 64
 SMALL = ("--generation-bytes", "1MiB", "--min-free-bytes", "1MiB")
-RELEASED = pathlib.Path(__file__).parents[1] / "upgrade/20aeac3.tar.xz"
+RELEASED = pathlib.Path(__file__).parents[1] / "upgrade/fixtures/0.1.0.tar.xz"
 ROWS = "SELECT id, uuid, distinct_id, text FROM events ORDER BY id"
 
 pytestmark = [pytest.mark.no_engine, pytest.mark.integration]

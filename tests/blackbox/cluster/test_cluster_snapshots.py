@@ -288,7 +288,7 @@ def adopt_release(instance, release):
     unpack(release, workdir)
     (workdir / "data").rename(workdir / "a")
     shutil.rmtree(workdir / "a/engine")
-    if release == "9e08048":
+    if release == "first_build":
         assert "not delivered" in instance.adopt().stderr
         shutil.rmtree(workdir / "a/receipts")
     result = instance.adopt()
@@ -297,7 +297,7 @@ def adopt_release(instance, release):
     return schema_version(workdir / "a"), ["--pipeline-key-file", str(key)] if key.exists() else []
 
 
-@pytest.mark.parametrize("release", [pytest.param("9e08048", marks=slow), "20aeac3"])
+@pytest.mark.parametrize("release", [pytest.param("first_build", marks=slow), "0.1.0"])
 def test_every_node_migrates_a_released_directory_to_the_same_rows(instance, release):
     old, flags = adopt_release(instance, release)
     queued = len(tables_of(instance.workdir / "a")["events"])
@@ -326,7 +326,7 @@ def test_an_entry_of_a_newer_schema_stops_the_node(instance):
 
 @slow
 def test_a_node_that_migrated_but_never_logged_goes_back_to_the_snapshot(instance, proxy):
-    old, flags = adopt_release(instance, "20aeac3")
+    old, flags = adopt_release(instance, "0.1.0")
     proxy.at("statement", lambda *_: instance.nodes[0].process.kill())
     a = instance.node("a", *flags, via=proxy.via, wait=False)
     wait_for(lambda: a.try_request("POST", "/api/v1/sinks/resume", "{}") or not proxy.plan, "the first entry")

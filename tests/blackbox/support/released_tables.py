@@ -4,7 +4,7 @@ import pathlib
 import re
 import tarfile
 
-FIXTURE = pathlib.Path(__file__).parents[1] / "upgrade/edfd2b29.tar.xz"
+FIXTURE = pathlib.Path(__file__).parents[1] / "upgrade/fixtures/0.3.0.tar.xz"
 TABLES = ("sessions_v1", "events_by_time", "events_by_time_feed")
 
 

@@ -23,8 +23,8 @@ from make_20aeac3 import record_commands
 from make_9e08048 import assert_portable, pack, running, save, succeed
 from make_edfd2b29 import write_indexed_history, write_visits
 from waiting import wait_for
-from world_17d18e1b import COMMANDS, LOST, Site
-from world_20aeac3 import destinations
+from site_0_4_0 import COMMANDS, LOST, Site
+from site_0_1_0 import destinations
 
 
 @contextlib.contextmanager

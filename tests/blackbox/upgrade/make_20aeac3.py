@@ -21,7 +21,7 @@ from person_client import event, identify
 from real_minio import Minio
 from waiting import HANG_SECONDS, wait_for
 from webhook_kit import Hook
-from world_20aeac3 import S3_ADDRESS, WEBHOOK_ADDRESS, Shop, destinations
+from site_0_1_0 import S3_ADDRESS, WEBHOOK_ADDRESS, Shop, destinations
 
 # These depend on the time, or on whether the data was restored.
 VOLATILE = {"lag_seconds", "reason", "error", "waiting_for"}

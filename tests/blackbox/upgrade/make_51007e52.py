@@ -18,9 +18,9 @@ from make_9e08048 import assert_portable, pack, running, save
 from make_b668abf0 import COMMANDS, record_setup, write_data
 from make_bbfbfa79 import record_responses
 from real_minio import Minio
-from world_20aeac3 import destinations
-from world_70b9c61e import Site
-from world_b668abf0 import PROXIES
+from site_0_1_0 import destinations
+from site_0_5_0 import Site
+from site_0_8_0 import PROXIES
 
 
 def main():

@@ -26,9 +26,9 @@ from make_edfd2b29 import write_indexed_history, write_visits
 from real_minio import Minio
 from waiting import wait_for
 from webhook_kit import Hook
-from world_20aeac3 import S3_ADDRESS, WEBHOOK_ADDRESS, destinations
-from world_70b9c61e import COMMANDS, REPORTS, Site
-from world_edfd2b29 import PERIOD
+from site_0_1_0 import S3_ADDRESS, WEBHOOK_ADDRESS, destinations
+from site_0_5_0 import COMMANDS, REPORTS, Site
+from site_0_3_0 import PERIOD
 
 # By project, the release's own samples.
 SAMPLES = {**{name: f"fuzz/corpus/import/{name}" for name in ("posthog", "segment", "tallyman")},

@@ -21,9 +21,9 @@ from make_20aeac3 import record_commands
 from make_70b9c61e import write_reports
 from make_9e08048 import assert_portable, pack, running, save, succeed, write_file
 from make_edfd2b29 import write_indexed_history, write_visits
-from world_20aeac3 import destinations
-from world_70b9c61e import Site
-from world_c713889b import COMMANDS as EARLIER_COMMANDS
+from site_0_1_0 import destinations
+from site_0_5_0 import Site
+from site_0_6_0 import COMMANDS as EARLIER_COMMANDS
 
 COMMANDS = ["key list --instance", "artifact {deleted_file[object_id]}",
             *(command.replace("show logs", "show shop") for command in EARLIER_COMMANDS)]

@@ -27,10 +27,10 @@ from make_a29c86f3 import write_deleted_file, write_limited_key
 from make_edfd2b29 import write_indexed_history, write_visits
 from real_minio import Minio
 from webhook_kit import Hook
-from world_20aeac3 import WEBHOOK_ADDRESS, destinations
-from world_70b9c61e import Site
-from world_b668abf0 import PROXIES, append_orders, run_setup
-from world_bbfbfa79 import bucket_options
+from site_0_1_0 import WEBHOOK_ADDRESS, destinations
+from site_0_5_0 import Site
+from site_0_8_0 import PROXIES, append_orders, run_setup
+from site_0_2_0 import bucket_options
 
 # The lag of the paused webhook depends on the clock.
 COMMANDS = [command for command in EARLIER_COMMANDS if command != "pipeline list shop"]

@@ -26,8 +26,8 @@ from person_client import identify
 from real_minio import Minio
 from waiting import HANG_SECONDS
 from webhook_kit import Hook
-from world_20aeac3 import WEBHOOK_ADDRESS, destinations
-from world_bbfbfa79 import COMMANDS, Site, bucket_options
+from site_0_1_0 import WEBHOOK_ADDRESS, destinations
+from site_0_2_0 import COMMANDS, Site, bucket_options
 
 PLANS = ("select JSONExtractString(properties, 'plan') as plan, count() as events "
          "from events group by plan order by plan")

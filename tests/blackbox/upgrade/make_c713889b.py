@@ -23,8 +23,8 @@ from make_70b9c61e import write_reports
 from make_9e08048 import assert_portable, pack, running, save, succeed, write_file
 from make_edfd2b29 import write_indexed_history, write_visits
 from test_console import headers_of, sign_in
-from world_20aeac3 import destinations
-from world_c713889b import COMMANDS, ORIGIN, Site
+from site_0_1_0 import destinations
+from site_0_6_0 import COMMANDS, ORIGIN, Site
 from wrong_clock import clock_environment
 
 DAY = 86400

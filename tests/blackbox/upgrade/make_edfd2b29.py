@@ -19,8 +19,8 @@ from both_engines import EAGER
 from conftest import batch, event, tallyman
 from make_20aeac3 import record_commands
 from make_9e08048 import SHOP, assert_portable, pack, running, save, succeed
-from world_20aeac3 import destinations
-from world_edfd2b29 import COMMANDS, Site
+from site_0_1_0 import destinations
+from site_0_3_0 import COMMANDS, Site
 
 
 def write_deleted_project(server):

@@ -8,8 +8,8 @@ import upgrade_support as support
 from conftest import ROOT
 from upgrade_support import assert_contains
 
-RELEASES = ["9e08048", "20aeac3", "bbfbfa79", "edfd2b29", "17d18e1b", "70b9c61e", "c713889b", "a29c86f3", "b668abf0",
-            "51007e52"]
+RELEASES = ["first_build", "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0",
+            "0.9.0"]
 
 
 @pytest.fixture(params=RELEASES)

@@ -5,17 +5,17 @@ import subprocess
 import pytest
 import upgrade_support as support
 from conftest import BINARY, batch, replay_all, verify
-from test_bbfbfa79 import check_history_continues
+from test_0_2_0 import check_history_continues
 from waiting import HANG_SECONDS
-from world_20aeac3 import destinations
+from site_0_1_0 import destinations
 
 pytestmark = pytest.mark.costly
 ALONE = "--no-sandbox", "--no-deliver", "--no-engine"
 
 
 def test_released_data_opens(workdir):
-    support.unpack("17d18e1b", workdir)
-    reads = support.recording("17d18e1b")["reads"]
+    support.unpack("0.4.0", workdir)
+    reads = support.recording("0.4.0")["reads"]
     with destinations() as proxy:
         server = support.FixtureServer(workdir, flags=[*ALONE, *proxy.flags])
         try:

@@ -12,7 +12,7 @@ from live_files import live_contents
 from waiting import HANG_SECONDS, wait_for
 
 PROGRAM = os.path.abspath(BINARY)
-FIXTURES = pathlib.Path(__file__).parent
+FIXTURES = pathlib.Path(__file__).parent / "fixtures"
 UNKNOWN_FLAG = "--no-such-flag"
 TUS = {"Tus-Resumable": "1.0.0", "Content-Type": "application/offset+octet-stream"}
 PARTIAL_CONTENT = "0123456789" * 500

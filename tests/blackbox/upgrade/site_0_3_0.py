@@ -1,14 +1,14 @@
-"""Steps on the data of release edfd2b29, shared by its test and the script that writes it."""
-import world_bbfbfa79
+"""Steps on the data of release 0.3.0, shared by its test and the script that writes it."""
+import site_0_2_0
 from capture_world import Far
 from session_checks import ask
 
 PERIOD = {"from": "2026-01-05", "to": "2026-01-07"}
 COMMANDS = ["event show shop {corrected}", "event show shop {deleted}", "replay --stream orders --kind deleted",
-            "restore backup --list", *world_bbfbfa79.COMMANDS]
+            "restore backup --list", *site_0_2_0.COMMANDS]
 
 
-class Site(world_bbfbfa79.Site):
+class Site(site_0_2_0.Site):
     def __init__(self, server, stored):
         super().__init__(server, stored)
         self.stored = stored

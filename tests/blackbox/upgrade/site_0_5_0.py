@@ -1,11 +1,11 @@
-"""Steps on the data of release 70b9c61e, shared by its test and the script that writes it."""
+"""Steps on the data of release 0.5.0, shared by its test and the script that writes it."""
 import copy
 import json
 
-import world_edfd2b29
+import site_0_3_0
 from session_checks import ask
 from world import SANITIZED
-from world_20aeac3 import StoredHook
+from site_0_1_0 import StoredHook
 from waiting import wait_for
 
 REPORTS = {"traffic": {}, "trend": {"event": "signup", "breakdown": "plan"},
@@ -13,10 +13,10 @@ REPORTS = {"traffic": {}, "trend": {"event": "signup", "breakdown": "plan"},
 COMMANDS = ["saved-report list shop", "saved-report run shop missing",
             *(f"saved-report run shop {name} --format csv" for name in REPORTS),
             "saved-report run shop traffic --table pages --format spreadsheet",
-            "import csv imports/csv --dry-run --json", *world_edfd2b29.COMMANDS]
+            "import csv imports/csv --dry-run --json", *site_0_3_0.COMMANDS]
 
 
-class Site(world_edfd2b29.Site):
+class Site(site_0_3_0.Site):
     """`blog` has the export, and `scans` the uploads with metadata. Each file in `imports` has a project."""
 
     def open(self):

@@ -1,21 +1,21 @@
-"""The current build opens and restores the data of release edfd2b29 (0.3.0), and keeps what its commands print.
+"""The current build opens and restores the data of release 0.3.0, and keeps what its commands print.
 
 make_edfd2b29.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
 import pytest
 
 import upgrade_support as support
-from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
-from world_20aeac3 import destinations
-from world_edfd2b29 import Site
+from test_0_2_0 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from site_0_1_0 import destinations
+from site_0_3_0 import Site
 
-RELEASED = support.recording("edfd2b29")
+RELEASED = support.recording("0.3.0")
 
 
 @pytest.fixture
 def upgraded(workdir, request):
     """A server that is not yet started."""
-    support.unpack("edfd2b29", workdir)
+    support.unpack("0.3.0", workdir)
     with destinations() as proxy:
         server = support.FixtureServer(workdir, getattr(request, "param", "data"), proxy.flags)
         yield server

@@ -1,23 +1,23 @@
-"""The current build opens and restores the data of release a29c86f3 (0.7.0), and keeps what its commands print.
+"""The current build opens and restores the data of release 0.7.0, and keeps what its commands print.
 
 make_a29c86f3.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
 import pytest
 
-import test_20aeac3
+import test_0_1_0
 import upgrade_support as support
 from conftest import batch
 from stored_text import holders
-from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
-from world_70b9c61e import Site
+from test_0_2_0 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from site_0_5_0 import Site
 
-RELEASED = support.recording("a29c86f3")
-proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
+RELEASED = support.recording("0.7.0")
+proxy, both_copies = test_0_1_0.proxy, test_0_1_0.both_copies
 
 
 @pytest.fixture
 def upgraded(workdir, proxy, request):
-    yield from support.released_server("a29c86f3", workdir, request.param, proxy.flags)
+    yield from support.released_server("0.7.0", workdir, request.param, proxy.flags)
 
 
 def check_the_deleted_file_stays_deleted(server, released):

@@ -1,25 +1,25 @@
-"""The current build opens and restores the data of release 70b9c61e (0.5.0), and keeps what its commands print.
+"""The current build opens and restores the data of release 0.5.0, and keeps what its commands print.
 
 make_70b9c61e.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
 import pytest
 
-import test_20aeac3
+import test_0_1_0
 import upgrade_support as support
 from conftest import free_port
 from real_minio import chosen_store
-from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from test_0_2_0 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
 from upgrade_support import assert_contains
-from world_20aeac3 import S3_ADDRESS
-from world_70b9c61e import Site
+from site_0_1_0 import S3_ADDRESS
+from site_0_5_0 import Site
 
-RELEASED = support.recording("70b9c61e")
-proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
+RELEASED = support.recording("0.5.0")
+proxy, both_copies = test_0_1_0.proxy, test_0_1_0.both_copies
 
 
 @pytest.fixture
 def upgraded(workdir, proxy, request):
-    yield from support.released_server("70b9c61e", workdir, request.param, proxy.flags)
+    yield from support.released_server("0.5.0", workdir, request.param, proxy.flags)
 
 
 def check_imports_add_nothing_twice(site):

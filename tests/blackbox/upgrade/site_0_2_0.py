@@ -1,7 +1,7 @@
-"""Steps on the data of release bbfbfa79, shared by its test and the script that writes it."""
+"""Steps on the data of release 0.2.0, shared by its test and the script that writes it."""
 import upgrade_support as support
 from waiting import wait_for
-from world_20aeac3 import Shop
+from site_0_1_0 import Shop
 
 DAYS = "--from 2026-01-05 --to 2026-01-07"
 # These print `name value` lines or the schema, and may gain lines.

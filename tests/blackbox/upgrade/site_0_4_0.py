@@ -1,12 +1,12 @@
-"""Steps on the data of release 17d18e1b, shared by its test and the script that writes it."""
-import world_edfd2b29
+"""Steps on the data of release 0.4.0, shared by its test and the script that writes it."""
+import site_0_3_0
 
-COMMANDS = ["status blog", "project show blog", "person find shop carl", *world_edfd2b29.COMMANDS]
+COMMANDS = ["status blog", "project show blog", "person find shop carl", *site_0_3_0.COMMANDS]
 LOST = [{"event": "lost", "distinct_id": "reader", "uuid": f"00000000-0000-4000-8000-00000000000{number}"}
         for number in (1, 2)]
 
 
-class Site(world_edfd2b29.Site):
+class Site(site_0_3_0.Site):
     def send_to_blog(self, events):
         response = self.request("POST", "/api/v1/projects/blog/events", {"source": "web", "events": events})
         assert response.status == 200, response.body

@@ -1,4 +1,4 @@
-"""The current build opens and restores the data of release bbfbfa79 (0.2.0), and keeps what its commands print.
+"""The current build opens and restores the data of release 0.2.0, and keeps what its commands print.
 
 make_bbfbfa79.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
@@ -12,16 +12,16 @@ import upgrade_support as support
 from stored_text import holders
 from upgrade_support import assert_contains
 from waiting import wait_for
-from world_20aeac3 import destinations
-from world_bbfbfa79 import GROWING, Site, bucket_options
+from site_0_1_0 import destinations
+from site_0_2_0 import GROWING, Site, bucket_options
 
-RELEASED = support.recording("bbfbfa79")
+RELEASED = support.recording("0.2.0")
 
 
 @pytest.fixture
 def upgraded(workdir, request):
     """A server that is not yet started."""
-    support.unpack("bbfbfa79", workdir)
+    support.unpack("0.2.0", workdir)
     with destinations() as proxy:
         server = support.FixtureServer(workdir, getattr(request, "param", "data"), proxy.flags)
         yield server

@@ -1,4 +1,4 @@
-"""The current build opens the data of release 9e08048 and keeps that release's interface.
+"""The current build opens the data of the first build and keeps that release's interface.
 
 make_9e08048.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
@@ -11,13 +11,13 @@ from conftest import tallyman
 from upgrade_support import PARTIAL_CONTENT, PARTIAL_OFFSET, TUS, assert_contains, send
 from waiting import HANG_SECONDS, wait_for
 
-RELEASED = support.recording("9e08048")
+RELEASED = support.recording("first_build")
 
 
 @pytest.fixture
 def upgraded(workdir, request):
     """A server, not yet started, on the released data directory or on its restored backup."""
-    support.unpack("9e08048", workdir)
+    support.unpack("first_build", workdir)
     name = getattr(request, "param", "data")
     server = support.FixtureServer(workdir, name)
     if name == "restored":

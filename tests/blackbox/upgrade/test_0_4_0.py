@@ -1,4 +1,4 @@
-"""The current build opens and restores the data of release 17d18e1b (0.4.0), and keeps what its commands print.
+"""The current build opens and restores the data of release 0.4.0, and keeps what its commands print.
 
 make_17d18e1b.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
@@ -7,18 +7,18 @@ import json
 import pytest
 
 import upgrade_support as support
-from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from test_0_2_0 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
 from upgrade_support import assert_contains
-from world_17d18e1b import LOST, Site
-from world_20aeac3 import destinations
+from site_0_4_0 import LOST, Site
+from site_0_1_0 import destinations
 
-RELEASED = support.recording("17d18e1b")
+RELEASED = support.recording("0.4.0")
 
 
 @pytest.fixture
 def upgraded(workdir, request):
     """A server that is not yet started."""
-    support.unpack("17d18e1b", workdir)
+    support.unpack("0.4.0", workdir)
     with destinations() as proxy:
         server = support.FixtureServer(workdir, getattr(request, "param", "data"), proxy.flags)
         yield server

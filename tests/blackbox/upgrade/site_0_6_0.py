@@ -1,14 +1,14 @@
-"""Steps on the data of release c713889b, shared by its test and the script that writes it."""
-import world_70b9c61e
+"""Steps on the data of release 0.6.0, shared by its test and the script that writes it."""
+import site_0_5_0
 from session_checks import ask
 
 # The name of a sign-in's cookie depends on the origin.
 ORIGIN = "https://tallyman.example"
 COMMANDS = ["person list shop", "event-retention show logs",
-            *(command for command in world_70b9c61e.COMMANDS if not command.startswith("import"))]
+            *(command for command in site_0_5_0.COMMANDS if not command.startswith("import"))]
 
 
-class Site(world_70b9c61e.Site):
+class Site(site_0_5_0.Site):
     """`logs` has the held retention, and `films` a delivered and a waiting file."""
 
     def retention(self):

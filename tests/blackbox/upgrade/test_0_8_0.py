@@ -1,4 +1,4 @@
-"""The current build opens and restores the data of releases b668abf0 (0.8.0) and 51007e52 (0.9.0), which have the same
+"""The current build opens and restores the data of releases 0.8.0 and 0.9.0, which have the same
 stored formats, and keeps what their commands print.
 
 Each make_REVISION.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
@@ -8,20 +8,20 @@ import shutil
 
 import pytest
 
-import test_20aeac3
+import test_0_1_0
 import upgrade_support as support
-from test_a29c86f3 import check_the_deleted_file_stays_deleted
-from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from test_0_7_0 import check_the_deleted_file_stays_deleted
+from test_0_2_0 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
 from waiting import wait_for
-from world_20aeac3 import StoredHook
-from world_70b9c61e import Site
-from world_b668abf0 import PROXIES, append_orders, run_setup
-from world_bbfbfa79 import bucket_options
+from site_0_1_0 import StoredHook
+from site_0_5_0 import Site
+from site_0_8_0 import PROXIES, append_orders, run_setup
+from site_0_2_0 import bucket_options
 
-proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
+proxy, both_copies = test_0_1_0.proxy, test_0_1_0.both_copies
 
 
-@pytest.fixture(params=["51007e52", "b668abf0"])
+@pytest.fixture(params=["0.9.0", "0.8.0"])
 def release(request):
     return request.param
 
@@ -105,4 +105,4 @@ def test_setup_replaces_the_released_site(workdir, release, released, name):
     updated = run_setup(workdir, name)
     (workdir / "site").unlink()
     assert updated == run_setup(workdir, name) and updated["tallyman.json"] == files["tallyman.json"]
-    assert "400ms" in updated["site"] and ("400ms" in files["site"]) == (release == "51007e52")
+    assert "400ms" in updated["site"] and ("400ms" in files["site"]) == (release == "0.9.0")

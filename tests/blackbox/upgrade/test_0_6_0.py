@@ -1,4 +1,4 @@
-"""The current build opens and restores the data of release c713889b (0.6.0), and keeps what its commands print.
+"""The current build opens and restores the data of release 0.6.0, and keeps what its commands print.
 
 make_c713889b.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
@@ -6,20 +6,20 @@ import time
 
 import pytest
 
-import test_20aeac3
+import test_0_1_0
 import upgrade_support as support
-from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from test_0_2_0 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
 from waiting import wait_for
-from world_c713889b import ORIGIN, Site
+from site_0_6_0 import ORIGIN, Site
 from wrong_clock import restart_with_clock
 
-RELEASED = support.recording("c713889b")
-proxy, both_copies = test_20aeac3.proxy, test_20aeac3.both_copies
+RELEASED = support.recording("0.6.0")
+proxy, both_copies = test_0_1_0.proxy, test_0_1_0.both_copies
 
 
 @pytest.fixture
 def upgraded(workdir, proxy, request):
-    yield from support.released_server("c713889b", workdir, request.param, proxy.flags)
+    yield from support.released_server("0.6.0", workdir, request.param, proxy.flags)
 
 
 def check_the_waiting_file_is_delivered(server, delivered_before):

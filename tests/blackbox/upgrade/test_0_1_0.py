@@ -1,4 +1,4 @@
-"""The current build opens the data of release 20aeac3 and keeps that release's interface.
+"""The current build opens the data of release 0.1.0 and keeps that release's interface.
 
 make_20aeac3.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
@@ -13,9 +13,9 @@ import upgrade_support as support
 from conftest import free_port
 from real_minio import chosen_store
 from upgrade_support import assert_contains, send
-from world_20aeac3 import S3_ADDRESS, Shop, destinations
+from site_0_1_0 import S3_ADDRESS, Shop, destinations
 
-RELEASED = support.recording("20aeac3")
+RELEASED = support.recording("0.1.0")
 both_copies = pytest.mark.parametrize("upgraded", ["data", "restored"], indirect=True)
 
 
@@ -28,7 +28,7 @@ def proxy():
 @pytest.fixture
 def upgraded(workdir, proxy, request):
     """A server, not yet started, on the released data directory or on its restored backup."""
-    support.unpack("20aeac3", workdir)
+    support.unpack("0.1.0", workdir)
     name = getattr(request, "param", "data")
     server = support.FixtureServer(workdir, name, proxy.flags)
     if name == "restored":
