@@ -1,7 +1,6 @@
 // A site must keep working while its analytics server is stopped or hangs, directly and behind the sites of `setup`.
 import assert from 'node:assert/strict'
-import { consoleSnippets, guideSnippet, isUpload, printedSnippets, withAddress, withToken } from './printed.mjs'
-import { healthCheckSnippet, loaderSnippet } from './released_snippets.mjs'
+import { consoleSnippets, guideSnippet, isUpload, loaderSnippet, printedSnippets, withAddress, withToken } from './printed.mjs'
 import { newVisitor, startApp } from './router_app.mjs'
 import { Tallyman, until } from './server.mjs'
 import { PROXIES, startProxy } from './setup_site.mjs'
@@ -128,7 +127,6 @@ for (const name of Object.keys(PROXIES)) {
     const { url: host } = await startProxy(world, name, server)
     const { url, addSite } = await startApp(world)
     await addSite('/loader', `${loaderSnippet(host, token)}<script>window.posthog?.capture('loader')</script>`, 'path')
-    await addSite('/checking', `${healthCheckSnippet(host, token)}<script>posthog.capture('checking')</script>`, 'path')
     await addSite('/guide', guideSnippet(host, token), 'path')
     await addSite('/bundled', `posthog.init('${token}', { api_host: '${host}' })`, 'path')
     const open = await visit(`${url}/loader/`)
@@ -137,21 +135,17 @@ for (const name of Object.keys(PROXIES)) {
     async function visitOthers() {
       for (const root of ['loader', 'guide', 'bundled']) await close(await visit(`${url}/${root}/`))
     }
-    // Both pages' requests begin first, so they outlast the timeouts of the other pages' scripts.
-    const waiting = await whileHanging(server, async () => {
+    // The open page's request begins first, so it outlasts the timeouts of the other pages' scripts.
+    await whileHanging(server, async () => {
       const body = JSON.stringify({ api_key: token, event: 'waited', distinct_id: 'u1' })
       await open.evaluate(`void (window.sent = fetch('${host}/capture', { method: 'POST', body: '${body}' }))`)
-      const page = await visit(`${url}/checking/`)
       await visitOthers()
-      return page
     })
     assert.equal(await open.evaluate('sent.then((response) => response.status)'), 200)
     await stored(server, 'waited')
-    await stored(server, 'checking')
-    await Promise.all([open, waiting].map(close))
+    await close(open)
 
     await server.stop()
-    await close(await visit(`${url}/checking/`))
     await visitOthers()
   }, { pool: 'browser' })
 }

@@ -2,15 +2,14 @@
 import assert from 'node:assert/strict'
 import { parse } from 'acorn'
 import { minify } from 'html-minifier-terser'
-import { guideSnippet } from './printed.mjs'
-import { healthCheckSnippet, loaderSnippet } from './released_snippets.mjs'
+import { guideSnippet, loaderSnippet } from './printed.mjs'
 import { newVisitor, startApp } from './router_app.mjs'
 import { Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 
 const NONCE = 'c2hvcA'
 
-standalone('pasted snippet: it records when joined, minified or under a nonce, and so do the released ones', async (world) => {
+standalone('pasted snippet: it records when joined, minified or under a nonce, and so does loader.js', async (world) => {
   const server = new Tallyman(world.dir, 'pasted')
   world.closing.push(() => server.stop())
   await server.start()
@@ -25,7 +24,6 @@ standalone('pasted snippet: it records when joined, minified or under a nonce, a
     module: { html: printed, attributes: 'type="module"' }, // has no document.currentScript
     nonce: { html: printed, attributes: `nonce="${NONCE}"`, policy: `script-src 'nonce-${NONCE}'` },
     loader: { html: loaderSnippet(server.url, token) },
-    checking: { html: healthCheckSnippet(server.url, token) },
   }
   assert.doesNotMatch(sites.minified.html, /recorder/, 'the minifier has rewritten the code')
   const { app, url } = await startApp(world)
@@ -43,8 +41,8 @@ standalone('pasted snippet: it records when joined, minified or under a nonce, a
       const rows = await server.query(`SELECT event FROM events WHERE JSONExtractString(properties, '$pathname') = '/${name}'`, 'shop')
       return ['$pageview', 'early', '$autocapture'].every((wanted) => rows.some(({ event }) => event === wanted))
     }, { pause: 1000 })
-    assert.equal(paths.includes('/healthz'), name === 'checking', name)
-    if (!['loader', 'checking'].includes(name)) assert.deepEqual(paths.filter((path) => path.includes('surveys')), [], name)
+    assert.ok(!paths.includes('/healthz'), name)
+    if (name !== 'loader') assert.deepEqual(paths.filter((path) => path.includes('surveys')), [], name)
     await page.context().close()
   }
   // The SDK gives its own script no nonce, and then fetches the configuration as JSON.

@@ -71,3 +71,7 @@ export const withAddress = (code, url) =>
   code.replace(/http:\/\/127\.0\.0\.1:8080|http:\/\/\$listen|https:\/\/[\w.]+\.(example(\.com)?|posthog\.com)/g, url)
 
 export const withToken = (code, token) => code.replace(/tmc_…|\$token|phc_Your\w+/g, token)
+
+// The tag for loader.js, which blocks the page until the script loads or fails.
+export const loaderSnippet = (url, token) => `<script src="${url}/static/loader.js"
+  data-project-token="${token}" data-api-host="${url}" data-defaults="2025-05-24"></script>`

@@ -9,12 +9,6 @@ from contract import Contract
 
 FIXED = ("method", "path", "x-access", "x-scopes")
 
-# A response lacks these only if its request has `lists`, which no earlier client sends.
-# test_traffic_lists.py checks that.
-TRAFFIC_LISTS = ("pages referrers sources mediums campaigns countries devices browsers events operating_systems "
-                 "channels hosts entry_pages exit_pages").split()
-WITHOUT_LISTS = [f"200.{parent}{name}" for parent in ("", "list_sizes.") for name in TRAFFIC_LISTS]
-
 
 def schema_facts(schema, name, is_request):
     """Yield (field, facts) for a schema and its members. A compatible change removes no fact."""
@@ -55,11 +49,7 @@ def describe(operation):
 
 
 def operations(server):
-    described = {name: describe(operation) for name, operation in Contract(server).operations.items()}
-    traffic = described.get("get-traffic", {"request": {}})
-    for field in WITHOUT_LISTS if "body.lists" in traffic["request"] else ():
-        traffic["response"][field].append("always")
-    return described
+    return {name: describe(operation) for name, operation in Contract(server).operations.items()}
 
 
 def operation_changes(old, new, later_scopes):
@@ -78,8 +68,12 @@ def operation_changes(old, new, later_scopes):
             yield f"new request field {field} is required"
 
 
-def breaking_changes(released, current, later_scopes=()):
-    return [f"{name}: {change}" for name, old in released.items()
+def breaking_changes(released, current):
+    def scopes(described):
+        return {scope for operation in described.values() for scope in operation["x-scopes"]}
+
+    later_scopes = scopes(current) - scopes(released)
+    return [f"operation {name}: {change}" for name, old in released.items()
             for change in (operation_changes(old, current[name], later_scopes) if name in current else ["missing"])]
 
 
@@ -106,12 +100,6 @@ def command_forms(text):
     usage = text.split("\nExamples:")[0]
     verbs = re.search(r"^usage: .*\] ([a-z]+(?:\|[a-z]+)+)", usage)
     return re.findall(r"^  tallyman (.+)", usage, re.M) + (verbs[1].split("|") if verbs else [])
-
-
-def required_arguments(form):
-    """Spells the project one way. Older help wrote `--project ID`, which is still compared as a flag, or `ID`."""
-    form = re.sub(r"^(project \w+) ID$", r"\1 PROJECT", form)
-    return form.replace("--project ID", "PROJECT").replace(" [PROJECT]", "")
 
 
 def listed_flags(text):

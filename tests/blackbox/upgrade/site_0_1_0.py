@@ -1,4 +1,4 @@
-"""Clients and destinations for the data of release 0.1.0, shared by its test and the script that writes it."""
+"""Clients and destinations for the data of release 0.1.0."""
 import contextlib
 import socket
 import socketserver

@@ -1,11 +1,9 @@
-"""Steps on the data of release 0.3.0, shared by its test and the script that writes it."""
+"""Steps on the data of release 0.3.0."""
 import site_0_2_0
 from capture_world import Far
 from session_checks import ask
 
 PERIOD = {"from": "2026-01-05", "to": "2026-01-07"}
-COMMANDS = ["event show shop {corrected}", "event show shop {deleted}", "replay --stream orders --kind deleted",
-            "restore backup --list", *site_0_2_0.COMMANDS]
 
 
 class Site(site_0_2_0.Site):

@@ -1,7 +1,6 @@
-"""Steps on the data of release 0.4.0, shared by its test and the script that writes it."""
+"""Steps on the data of release 0.4.0."""
 import site_0_3_0
 
-COMMANDS = ["status blog", "project show blog", "person find shop carl", *site_0_3_0.COMMANDS]
 LOST = [{"event": "lost", "distinct_id": "reader", "uuid": f"00000000-0000-4000-8000-00000000000{number}"}
         for number in (1, 2)]
 

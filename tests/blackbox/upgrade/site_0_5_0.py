@@ -1,19 +1,12 @@
-"""Steps on the data of release 0.5.0, shared by its test and the script that writes it."""
+"""Steps on the data of release 0.5.0."""
 import copy
 import json
 
 import site_0_3_0
 from session_checks import ask
-from world import SANITIZED
 from site_0_1_0 import StoredHook
 from waiting import wait_for
-
-REPORTS = {"traffic": {}, "trend": {"event": "signup", "breakdown": "plan"},
-           "funnel": {"steps": ["$pageview", "signup"]}, "retention": {"event": "$pageview", "return_event": "signup"}}
-COMMANDS = ["saved-report list shop", "saved-report run shop missing",
-            *(f"saved-report run shop {name} --format csv" for name in REPORTS),
-            "saved-report run shop traffic --table pages --format spreadsheet",
-            "import csv imports/csv --dry-run --json", *site_0_3_0.COMMANDS]
+from world import SANITIZED
 
 
 class Site(site_0_3_0.Site):

@@ -1,11 +1,9 @@
-"""Steps on the data of release 0.6.0, shared by its test and the script that writes it."""
+"""Steps on the data of release 0.6.0."""
 import site_0_5_0
 from session_checks import ask
 
 # The name of a sign-in's cookie depends on the origin.
 ORIGIN = "https://tallyman.example"
-COMMANDS = ["person list shop", "event-retention show logs",
-            *(command for command in site_0_5_0.COMMANDS if not command.startswith("import"))]
 
 
 class Site(site_0_5_0.Site):

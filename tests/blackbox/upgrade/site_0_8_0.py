@@ -1,4 +1,4 @@
-"""Steps on the data of release 0.8.0, shared by its test and the script that writes it."""
+"""Steps on the data of release 0.8.0."""
 import upgrade_support as support
 from conftest import batch, event, tallyman
 

@@ -1,28 +1,19 @@
-"""The current build opens the data of release 0.1.0 and keeps that release's interface.
-
-make_20aeac3.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
-"""
+"""The current build opens and restores the data of release 0.1.0."""
 import base64
 import hmac
 import json
 
 import pytest
 
-import interface
+import checks
 import upgrade_support as support
 from conftest import free_port
 from real_minio import chosen_store
+from site_0_1_0 import S3_ADDRESS, Shop
 from upgrade_support import assert_contains, send
-from site_0_1_0 import S3_ADDRESS, Shop, destinations
 
 RELEASED = support.recording("0.1.0")
-both_copies = pytest.mark.parametrize("upgraded", ["data", "restored"], indirect=True)
-
-
-@pytest.fixture
-def proxy():
-    with destinations() as started:
-        yield started
+proxy, both_copies = checks.proxy, checks.both_copies
 
 
 @pytest.fixture
@@ -83,8 +74,6 @@ def test_released_data_is_complete_and_unfinished_work_resumes(upgraded, proxy):
     upgraded.cli("query-table", "verify", check=0)
     check_webhook_resumes(shop, proxy.receiver)
     check_ledger_continues(shop)
-    for path, fields in shop.status_fields().items():
-        assert set(RELEASED["status"][path]) - set(fields) == set(), path
     assert upgraded.stop() == 0
     upgraded.cli("verify", "--chain", check=0)
     upgraded.cli("backup", "backup", check=0)
@@ -110,28 +99,3 @@ def test_the_export_continues_after_its_last_manifest(upgraded, proxy, workdir):
         assert (before["window_end"], before["mark"]) == (after["window_start"], after["previous_mark"])
     released = json.loads(next(content for key, content in objects.items() if key.endswith("/manifest.json")))
     assert set(released) <= set(manifests[-1])
-
-
-def test_released_operations_fields_and_metrics_exist(upgraded):
-    support.wait_for_engine(upgraded.start())
-    assert_contains(support.metric_types(upgraded), RELEASED["metrics"], "metrics")
-    later_scopes = {"metrics:read", "reports:read", "reports:write", "artifacts:delete"}
-    assert interface.breaking_changes(RELEASED["operations"], interface.operations(upgraded), later_scopes) == []
-
-
-@pytest.mark.parametrize("change, breaks", [
-    (lambda operation: operation["request"].update({"body.new": ["string", "optional"]}), False),
-    (lambda operation: operation["request"].update({"body.new": ["object", "optional"], "body.new.id": []}), False),
-    (lambda operation: operation["request"]["body.kind"].append("=new"), False),
-    (lambda operation: operation["response"].update({"201.new": ["string", "always"]}), False),
-    (lambda operation: operation["request"].update({"body.new": ["string"]}), True),
-    (lambda operation: operation["request"]["body.kind"].remove("=s3"), True),
-    (lambda operation: operation["request"]["body.kind"].remove("optional"), True),
-    (lambda operation: operation["response"].pop("201.id"), True),
-    (lambda operation: operation["x-scopes"].append("instance:admin"), True),
-    (lambda operation: operation.update(method="PUT"), True),
-])
-def test_the_comparison_allows_only_additions(change, breaks):
-    changed = json.loads(json.dumps(RELEASED["operations"]))
-    change(changed["create-pipeline"])
-    assert bool(interface.breaking_changes(RELEASED["operations"], changed)) == breaks

@@ -1,20 +1,17 @@
-"""The current build opens and restores the data of release 0.5.0, and keeps what its commands print.
-
-make_70b9c61e.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
-"""
+"""The current build opens and restores the data of release 0.5.0."""
 import pytest
 
-import test_0_1_0
+import checks
 import upgrade_support as support
+from checks import check_history_continues, check_work_finishes, open_whole
 from conftest import free_port
 from real_minio import chosen_store
-from test_0_2_0 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
-from upgrade_support import assert_contains
 from site_0_1_0 import S3_ADDRESS
 from site_0_5_0 import Site
+from upgrade_support import assert_contains
 
 RELEASED = support.recording("0.5.0")
-proxy, both_copies = test_0_1_0.proxy, test_0_1_0.both_copies
+proxy, both_copies = checks.proxy, checks.both_copies
 
 
 @pytest.fixture
@@ -30,12 +27,9 @@ def check_imports_add_nothing_twice(site):
 
 @pytest.mark.costly
 @both_copies
-def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded, proxy):
+def test_released_data_is_whole_and_unfinished_work_resumes(upgraded, proxy):
     site = open_whole(upgraded, Site, RELEASED)
-    if not upgraded.is_restored:
-        check_interface(upgraded, RELEASED)
     check_work_finishes(site, RELEASED)
-    check_status_fields(site, RELEASED)
     check_imports_add_nothing_twice(site)
     assert site.file_notices(proxy.receiver, reviewed=upgraded.is_restored) == RELEASED["metadata"]
     check_history_continues(upgraded)

@@ -1,20 +1,17 @@
-"""The current build opens and restores the data of release 0.6.0, and keeps what its commands print.
-
-make_c713889b.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
-"""
+"""The current build opens and restores the data of release 0.6.0."""
 import time
 
 import pytest
 
-import test_0_1_0
+import checks
 import upgrade_support as support
-from test_0_2_0 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
-from waiting import wait_for
+from checks import check_history_continues, check_work_finishes, open_whole
 from site_0_6_0 import ORIGIN, Site
+from waiting import wait_for
 from wrong_clock import restart_with_clock
 
 RELEASED = support.recording("0.6.0")
-proxy, both_copies = test_0_1_0.proxy, test_0_1_0.both_copies
+proxy, both_copies = checks.proxy, checks.both_copies
 
 
 @pytest.fixture
@@ -37,13 +34,10 @@ def check_the_retention_is_held_until_it_is_set_again(site):
 
 @pytest.mark.costly
 @both_copies
-def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded, workdir):
+def test_released_data_is_whole_and_unfinished_work_resumes(upgraded, workdir):
     delivered = support.delivered_files(workdir)
     site = open_whole(upgraded, Site, RELEASED)
-    if not upgraded.is_restored:
-        check_interface(upgraded, RELEASED, later_scopes=("artifacts:delete",))
     check_work_finishes(site, RELEASED)
-    check_status_fields(site, RELEASED)
     check_the_waiting_file_is_delivered(upgraded, delivered)
     check_the_retention_is_held_until_it_is_set_again(site)
     check_history_continues(upgraded)

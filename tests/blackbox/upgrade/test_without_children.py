@@ -4,10 +4,10 @@ import subprocess
 
 import pytest
 import upgrade_support as support
+from checks import check_history_continues
 from conftest import BINARY, batch, replay_all, verify
-from test_0_2_0 import check_history_continues
-from waiting import HANG_SECONDS
 from site_0_1_0 import destinations
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.costly
 ALONE = "--no-sandbox", "--no-deliver", "--no-engine"

@@ -1,4 +1,4 @@
-"""Code shared by the upgrade tests and the scripts that write their fixtures."""
+"""Code shared by the upgrade tests and record.py."""
 import contextlib
 import json
 import os

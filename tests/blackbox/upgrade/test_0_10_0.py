@@ -1,0 +1,72 @@
+"""The current build opens and restores the data of release 0.10.0."""
+import shutil
+
+import pytest
+
+import checks
+import upgrade_support as support
+from checks import check_history_continues, check_the_deleted_file_stays_deleted, check_work_finishes, open_whole
+from site_0_8_0 import PROXIES
+from site_0_10_0 import Site
+from upgrade_support import assert_contains
+from visit_checks import EAGER
+from waiting import wait_for
+
+RELEASED = support.recording("0.10.0")
+proxy, bucket, both_copies = checks.proxy, checks.bucket, checks.both_copies
+
+
+@pytest.fixture
+def upgraded(workdir, proxy, request):
+    yield from support.released_server("0.10.0", workdir, request.param, proxy.flags)
+
+
+def check_the_visits_lack_the_erased_user(site):
+    """The released table of visits counts Bob. A backup has no such table, so it is built."""
+    expected = RELEASED["final_contents"]["traffic"]
+    assert expected["current"] != RELEASED["contents"]["traffic"]["current"]
+    wait_for(lambda: site.approximate_traffic()["current"]["visitors"] == expected["current"]["visitors"])
+    assert_contains(site.approximate_traffic(), expected, "traffic")
+
+
+def check_uploads_without_a_key_continue(site):
+    receipt = RELEASED["anonymous_file"]
+    assert site.server.get(f"/api/v1/receipts/{receipt['object_id']}").json == receipt
+    assert support.delivered_files(site.server.data.parent)[f"{receipt['object_id']}/letter.txt"] == "letter"
+    assert site.upload_without_key("inbox", "reply").status == 201
+
+
+@pytest.mark.costly
+@both_copies
+def test_released_data_is_whole_and_unfinished_work_resumes(upgraded):
+    upgraded.env |= EAGER
+    site = open_whole(upgraded, Site, RELEASED)
+    if not upgraded.is_restored:
+        shutil.rmtree(upgraded.data / "offsite/copy")  # it keeps erased data until the next backup to the bucket
+    check_work_finishes(site, RELEASED)
+    check_the_visits_lack_the_erased_user(site)
+    check_the_deleted_file_stays_deleted(upgraded, RELEASED)
+    check_uploads_without_a_key_continue(site)
+    check_history_continues(upgraded)
+    upgraded.cli("backup", "backup", check=0)
+    upgraded.cli("verify", "--chain", check=0)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("upgraded", ["data"], indirect=True)
+def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, minio, bucket):
+    checks.check_bucket_backups(upgraded, Site, RELEASED, minio, bucket)
+
+
+@pytest.mark.parametrize("upgraded", ["data"], indirect=True)
+def test_a_released_export_of_the_history_verifies(upgraded, workdir):
+    assert "export" in upgraded.offline("check", "export.ndjson", "--vkey", "vkey.txt", check=0).stdout
+    lines = (workdir / "export.ndjson").read_bytes().splitlines(keepends=True)
+    del lines[len(lines) // 2]
+    (workdir / "export.ndjson").write_bytes(b"".join(lines))
+    assert upgraded.offline("check", "export.ndjson", "--vkey", "vkey.txt").returncode != 0
+
+
+@pytest.mark.parametrize("name", PROXIES)
+def test_setup_replaces_the_released_site(workdir, name):
+    checks.check_setup_replaces(workdir, name, RELEASED["setup"][name])
