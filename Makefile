@@ -34,7 +34,7 @@ endif
 COMPILE_C = $(CCACHE) $(CC) -fdebug-prefix-map="$$PWD"=.
 PREFIX ?= /usr/local
 
-VERSION := 0.10.0
+VERSION := 0.11.0
 REVISION := $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
 WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
