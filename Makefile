@@ -112,7 +112,7 @@ libs_for = $(foreach l,$(call reverse,$(call upto,$(1),$(LAYERS))),$(if $(call l
 all: $(B)/tallyman $(B)/tallyman-engine $(B)/reference-tables
 
 define layer_rules
-$(B)/lib/$(1).a: $(call layer_obj,$(1)) $(if $(filter base,$(1)),$(BLAKE3_OBJ)) $(if $(filter http,$(1)),$(LLHTTP_OBJ))
+$(B)/lib/$(1).a: $(call layer_obj,$(1)) $(if $(filter base,$(1)),$(BLAKE3_OBJ)) $(if $(filter net,$(1)),$(LLHTTP_OBJ))
 	@mkdir -p $$(@D)
 	@rm -f $$@
 	$$(call say,AR,$$@)
@@ -146,7 +146,8 @@ $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.S $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,AS,$@)
 	$(Q)$(CC) -c $< -o $@
-$(B)/obj/http/head.o: ALL_CFLAGS += $(LLHTTP_CFLAGS)
+$(patsubst %,$(B)/obj/%.o,http/head net/reply net/transfer tests/unit/net/test_transfer tests/fuzz/fuzz_archive): \
+    ALL_CFLAGS += $(LLHTTP_CFLAGS)
 $(B)/obj/llhttp/%.o: $(LLHTTP_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)

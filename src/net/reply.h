@@ -5,6 +5,8 @@
 #ifndef NET_REPLY_H
 #define NET_REPLY_H
 
+#include <llhttp.h>
+
 #include "net/net.h"
 
 #define REPLY_HEAD_MAX (64u << 10)
@@ -15,33 +17,19 @@ enum reply_step {
     REPLY_BAD   /* not HTTP, or a head without end; sticky */
 };
 
-enum reply_state {
-    REPLY_AT_STATUS,
-    REPLY_AT_FIELD,
-    REPLY_AT_BODY,
-    REPLY_AT_CHUNK_SIZE,
-    REPLY_AT_CHUNK,
-    REPLY_AT_CHUNK_END,
-    REPLY_AT_TRAILER,
-    REPLY_AT_END,
-    REPLY_AT_FAULT
-};
-
 struct reply {
     struct net_answer *answer; /* status is set when the final head has ended */
     uint64_t body_max;
-    bool go_on; /* a 100 came */
-    enum reply_state state;
-    unsigned status; /* of the head that is being read */
+    bool go_on;   /* a 100 came */
+    bool stopped; /* by the answer's end, a fault or a limit */
     size_t head_bytes;
-    bool chunked, has_length;
-    uint64_t left; /* of the body by length, or of a chunk */
-    struct buf line;
+    size_t value_at; /* in answer->head, of the field that is being read */
+    llhttp_t parser;
 };
 
-/* The answer is emptied; its buffers are the caller's to free, with net_answer_free. */
+/* The answer is emptied; its buffers are the caller's to free, with net_answer_free. *r must not
+ * move afterwards. */
 void reply_begin(struct reply *r, struct net_answer *answer, uint64_t body_max);
-void reply_free(struct reply *r);
 enum reply_step reply_feed(struct reply *r, struct slice bytes);
 /* The far side sends no more. DONE when a final status came; the answer is complete then only if
  * its end could be known from this: no length and no chunks. */

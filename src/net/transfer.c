@@ -330,9 +330,9 @@ static enum transfer_end judge(const struct talk *k, const char *why, struct err
         return TRANSFER_ANSWERED;
     }
     if (why == NULL) {
-        why = k->reply.state == REPLY_AT_FAULT ? "the response is not HTTP"
-              : k->phase == BROKEN             ? "the connection was lost"
-                                               : "the connection ended without a response";
+        why = k->reply.stopped     ? "the response is not HTTP"
+              : k->phase == BROKEN ? "the connection was lost"
+                                   : "the connection ended without a response";
     }
     (void)err_set(e, ERR_IO, "%s: %s", k->place, why);
     return k->phase == SENT ? TRANSFER_LOST : TRANSFER_CUT;
@@ -391,6 +391,5 @@ enum transfer_end transfer_do(const struct transfer *t, struct net_answer *answe
         explicit_bzero(k.head.ptr, k.head.len);
     }
     buf_free(&k.head);
-    reply_free(&k.reply);
     return end;
 }

@@ -77,7 +77,6 @@ static enum reply_step read_answer(struct slice in, size_t piece, struct net_ans
         in = slice_from(in, n);
     }
     step = step == REPLY_MORE ? reply_end(&r) : step;
-    reply_free(&r);
     return step;
 }
 

@@ -48,7 +48,7 @@ def probe_binary(tmp_path_factory):
     global SANITIZED
     SANITIZED = any(flag.startswith("-fsanitize") for flag in flags)
     out = str(tmp_path_factory.mktemp("probe") / "probe")
-    archives = [os.path.join(build, "lib", name + ".a") for name in ("http", "json", "os", "base")]
+    archives = [os.path.join(build, "lib", name + ".a") for name in ("http", "net", "json", "os", "base")]
     llhttp = subprocess.run(["pkg-config", "--libs", "libllhttp"], capture_output=True, text=True).stdout.split()
     subprocess.run(flags + ["-o", out, os.path.join(ROOT, "tests/http/probe.c")] + archives +
                    ["-pthread", *llhttp, "-lcrypto"], cwd=ROOT, check=True)

@@ -95,7 +95,7 @@ static void answer(struct far *f, struct raw_connection *c)
         raw_write(c, "2;x=y\r\nde\r\n0\r\nT: 1\r\n\r\n");
         return;
     case TO_THE_END:
-        raw_write(c, "HTTP/1.1 200 OK\nX-Two:  words \n\nabcde");
+        raw_write(c, "HTTP/1.1 200 OK\r\nX-Two:  words \r\n\r\nabcde");
         return;
     case CUT_BODY:
         raw_write(c, "HTTP/1.1 503 X\r\nContent-Length: 9\r\n\r\nabcde");
@@ -448,7 +448,6 @@ static enum reply_step feed(const char *text, size_t piece, struct net_answer *a
     if (step == REPLY_MORE) {
         step = reply_end(&r);
     }
-    reply_free(&r);
     return step;
 }
 
@@ -471,6 +470,39 @@ static void test_answers_in_pieces(void **state)
     }
 }
 
+static void good(const char *text, unsigned status, const char *head, const char *body)
+{
+    for (size_t piece = 1; piece <= strlen(text); piece++) {
+        struct net_answer a;
+        assert_int_equal(feed(text, piece, &a), REPLY_DONE);
+        assert_int_equal(a.status, status);
+        assert_true(a.complete);
+        assert_true(slice_eq(buf_slice(&a.head), slice_cstr(head)));
+        assert_true(slice_eq(buf_slice(&a.body), slice_cstr(body)));
+        net_answer_free(&a);
+    }
+}
+
+static void test_unusual_answers(void **state)
+{
+    (void)state;
+    good("HTTP/1.1 200\r\nEmpty:\r\nX-Two: \t t\xc3\xa9 words \t\r\n\r\nab", 200,
+         "empty: \nx-two: t\xc3\xa9 words\n", "ab");
+    good("HTTP/1.0 100 Continue\r\n\r\nHTTP/1.0 200 OK\r\n\r\nab", 200, "", "ab");
+    good("HTTP/1.1 100 Continue\r\nConnection: close\r\nContent-Length: 3\r\n\r\n"
+         "HTTP/1.1 200 OK\r\n\r\nab",
+         200, "", "ab");
+    good("HTTP/1.1 204 None\r\nContent-Length: 3\r\n\r\n", 204, "content-length: 3\n", "");
+    good("HTTP/1.1 304 Same\r\nContent-Length: 3\r\n\r\n", 304, "content-length: 3\n", "");
+    good("HTTP/1.1 200 OK\r\nUpgrade: h2\r\nConnection: Upgrade\r\n\r\nab", 200,
+         "upgrade: h2\nconnection: Upgrade\n", "ab");
+    good("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n"
+         "2\r\nab\r\n0\r\nTrailing: no\r\n\r\n",
+         200, "content-length: 1\ntransfer-encoding: chunked\n", "ab");
+    good("HTTP/1.1 403 No\r\nContent-Length: 2\r\n\r\nabHTTP/1.1 200 OK\r\n\r\ncd", 403,
+         "content-length: 2\n", "ab");
+}
+
 static void bad(const char *text, unsigned status)
 {
     struct net_answer a;
@@ -491,6 +523,7 @@ static void test_answers_that_are_none(void **state)
     bad("HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab", 0);
     bad("HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n", 0);
     bad("HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\n", 0);
+    bad("HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n", 0);
     bad("HTTP/1.1 200 OK\r\nContent-Le", 0);
     bad("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nxyz\r\n", 200);
     bad("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nabc\r\n0\r\n\r\n", 200);
@@ -518,6 +551,7 @@ int main(void)
         cmocka_unit_test(test_nobody_there),
         cmocka_unit_test(test_urls),
         cmocka_unit_test(test_answers_in_pieces),
+        cmocka_unit_test(test_unusual_answers),
         cmocka_unit_test(test_answers_that_are_none),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
