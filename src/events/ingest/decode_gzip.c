@@ -1,9 +1,5 @@
 /* decode_gzip: gzip (RFC 1952), zlib (RFC 1950) and raw deflate (RFC 1951) with bounded output.
  *
- * zlib's inflate does the deflate data; the wrapping is read here, because its own gzip mode cannot
- * tell a missing trailer from missing data, or a wrong length from a wrong checksum, and people
- * repair clients by these words (case C01).
- *
  * What counts as whole: one or more gzip members, each with its right CRC-32 and length (RFC 1952
  * section 2.2: members concatenate), then nothing, or zero bytes (padding, as gzip(1) takes it).
  * Anything else behind the last member is refused: it could be a member that lost its beginning,
@@ -26,11 +22,10 @@
 #define RATIO_FREE_BYTES (UINT64_C(4) << 20)
 #define RATIO_MAX        400
 #define STEP_BYTES       ((size_t)16 << 10) /* the output grows by at least this */
-#define GZIP_HEAD_BYTES  10
-#define GZIP_TAIL_BYTES  8
-#define INPUT_STEP_MAX   ((size_t)1 << 30) /* zlib counts in unsigned int */
+#define INPUT_STEP_MAX   ((size_t)1 << 30)  /* zlib counts in unsigned int */
 
-enum { FLAG_HCRC = 2, FLAG_EXTRA = 4, FLAG_NAME = 8, FLAG_COMMENT = 16, FLAG_RESERVED = 0xe0 };
+/* The values are the window bits by which inflateInit2 knows the header and trailer to check. */
+enum wrapper { WRAPPER_NONE = -MAX_WBITS, WRAPPER_ZLIB = MAX_WBITS, WRAPPER_GZIP = MAX_WBITS + 16 };
 
 struct inflater {
     z_stream z;
@@ -50,18 +45,6 @@ bool decode_is_gzip(struct slice in)
 bool decode_is_latin1_gzip(struct slice in)
 {
     return slice_starts(in, SLICE("\x1f\xc2\x8b\x08"));
-}
-
-static unsigned byte_at(const struct inflater *f, size_t i)
-{
-    ensure(i < f->in.len);
-    return (unsigned char)f->in.ptr[i];
-}
-
-static uint32_t u32_little(const struct inflater *f, size_t i)
-{
-    return byte_at(f, i) | byte_at(f, i + 1) << 8 | byte_at(f, i + 2) << 16 |
-           (uint32_t)byte_at(f, i + 3) << 24;
 }
 
 static size_t left(const struct inflater *f)
@@ -98,12 +81,12 @@ static void set_bounds(struct inflater *f, const char *stage, struct slice in, u
     out->limit = f->limit;
 }
 
-static int start(struct inflater *f, const char *stage, struct slice in, uint64_t bytes_max,
+static int start(struct inflater *f, enum wrapper wrapper, struct slice in, uint64_t bytes_max,
                  struct buf *out, struct err *e)
 {
+    const char *stage = wrapper == WRAPPER_GZIP ? "gzip" : "deflate";
     set_bounds(f, stage, in, bytes_max, out);
-    /* Negative window bits: raw deflate. */
-    int r = inflateInit2(&f->z, -MAX_WBITS);
+    int r = inflateInit2(&f->z, wrapper);
     ensure(r == Z_OK || r == Z_MEM_ERROR);
     return r == Z_OK ? 0 : err_set(e, ERR_NO_MEMORY, "%s: not enough memory to decompress", stage);
 }
@@ -143,11 +126,10 @@ static int inflate_failed(const struct inflater *f, int r, struct err *e)
     /* No input is left, and room there was: Z_OK always means progress. */
     ensure(r == Z_BUF_ERROR);
     return err_set_at(e, ERR_INVALID_ENCODING, f->in.len,
-                      "%s: the stream ends at byte %zu in the middle of its data", f->stage,
-                      f->in.len);
+                      "%s: the stream ends at byte %zu and is incomplete", f->stage, f->in.len);
 }
 
-/* From f->at to behind the last deflate block. */
+/* From f->at to the end of the stream, with its header and trailer. */
 static int inflate_blocks(struct inflater *f, struct err *e)
 {
     unsigned char spill;
@@ -178,116 +160,16 @@ static int inflate_blocks(struct inflater *f, struct err *e)
 
 /* ---- gzip ---- */
 
-static int head_cut(const struct inflater *f, struct err *e)
-{
-    return err_set_at(e, ERR_INVALID_ENCODING, f->in.len,
-                      "gzip: the stream ends at byte %zu in the middle of its header", f->in.len);
-}
-
-/* Over a text that ends in a NUL. */
-static int skip_text(struct inflater *f, struct err *e)
-{
-    const char *nul = left(f) == 0 ? NULL : memchr(f->in.ptr + f->at, '\0', left(f));
-    if (nul == NULL) {
-        return head_cut(f, e);
-    }
-    f->at = (size_t)(nul - f->in.ptr) + 1;
-    return 0;
-}
-
-static int skip_extra(struct inflater *f, struct err *e)
-{
-    if (left(f) < 2) {
-        return head_cut(f, e);
-    }
-    size_t n = byte_at(f, f->at) | byte_at(f, f->at + 1) << 8;
-    f->at += 2;
-    if (left(f) < n) {
-        return head_cut(f, e);
-    }
-    f->at += n;
-    return 0;
-}
-
-/* The header's own checksum: the low half of the CRC-32 of all before it. */
-static int check_head_crc(struct inflater *f, size_t head, struct err *e)
-{
-    if (left(f) < 2) {
-        return head_cut(f, e);
-    }
-    uLong crc = crc32_z(0, (const Bytef *)f->in.ptr + head, f->at - head);
-    unsigned said = byte_at(f, f->at) | byte_at(f, f->at + 1) << 8;
-    if ((crc & 0xffff) != said) {
-        return err_set_at(e, ERR_INVALID_ENCODING, f->at,
-                          "gzip: the header's checksum at byte %zu is wrong", f->at);
-    }
-    f->at += 2;
-    return 0;
-}
-
-static int read_head(struct inflater *f, struct err *e)
-{
-    size_t head = f->at;
-    if (!decode_is_gzip(slice_from(f->in, head))) {
-        bool cut = slice_starts(SLICE("\x1f\x8b\x08"), slice_from(f->in, head));
-        return cut ? head_cut(f, e)
-                   : err_set_at(e, ERR_INVALID_ENCODING, head,
-                                "gzip: there is no gzip header at byte %zu", head);
-    }
-    if (left(f) < GZIP_HEAD_BYTES) {
-        return head_cut(f, e);
-    }
-    unsigned flags = byte_at(f, head + 3);
-    if ((flags & FLAG_RESERVED) != 0) {
-        return err_set_at(e, ERR_INVALID_ENCODING, head + 3,
-                          "gzip: unknown flags in the header at byte %zu", head + 3);
-    }
-    f->at += GZIP_HEAD_BYTES;
-    int r = 0;
-    if ((flags & FLAG_EXTRA) != 0) {
-        r = skip_extra(f, e);
-    }
-    if (r == 0 && (flags & FLAG_NAME) != 0) {
-        r = skip_text(f, e);
-    }
-    if (r == 0 && (flags & FLAG_COMMENT) != 0) {
-        r = skip_text(f, e);
-    }
-    if (r == 0 && (flags & FLAG_HCRC) != 0) {
-        r = check_head_crc(f, head, e);
-    }
-    return r;
-}
-
-/* The trailer of a member whose output begins at `from`. */
-static int check_tail(struct inflater *f, size_t from, struct err *e)
-{
-    if (left(f) < GZIP_TAIL_BYTES) {
-        return err_set_at(e, ERR_INVALID_ENCODING, f->in.len,
-                          "gzip: the stream ends at byte %zu without its trailer", f->in.len);
-    }
-    size_t len = f->out->len - from;
-    uLong crc = len == 0 ? 0 : crc32_z(0, (const Bytef *)f->out->ptr + from, len);
-    if (u32_little(f, f->at) != (uint32_t)crc) {
-        return err_set_at(e, ERR_INVALID_ENCODING, f->at,
-                          "gzip: the checksum (CRC-32) at byte %zu does not match the data", f->at);
-    }
-    if (u32_little(f, f->at + 4) != (uint32_t)len) {
-        return err_set_at(e, ERR_INVALID_ENCODING, f->at + 4,
-                          "gzip: the length at byte %zu does not match the data", f->at + 4);
-    }
-    f->at += GZIP_TAIL_BYTES;
-    return 0;
-}
-
 static int read_member(struct inflater *f, struct err *e)
 {
-    size_t from = f->out->len;
-    int r = read_head(f, e);
-    if (r == 0) {
-        r = inflate_blocks(f, e);
+    struct slice rest = slice_from(f->in, f->at);
+    bool cut = slice_starts(SLICE("\x1f\x8b\x08"), rest);
+    if (!decode_is_gzip(rest) && !cut) {
+        return err_set_at(e, ERR_INVALID_ENCODING, f->at, "gzip: %s at byte %zu",
+                          f->at == 0 ? "there is no gzip header" : "unexpected trailing data",
+                          f->at);
     }
-    return r == 0 ? check_tail(f, from, e) : r;
+    return inflate_blocks(f, e);
 }
 
 static bool only_zeros(struct slice s)
@@ -303,17 +185,12 @@ static bool only_zeros(struct slice s)
 int decode_gzip(struct slice in, uint64_t bytes_max, struct buf *out, struct err *e)
 {
     struct inflater f;
-    int r = start(&f, "gzip", in, bytes_max, out, e);
+    int r = start(&f, WRAPPER_GZIP, in, bytes_max, out, e);
     if (r != 0) {
         return r;
     }
     r = read_member(&f, e);
     while (r == 0 && !only_zeros(slice_from(f.in, f.at))) {
-        if (!slice_starts(slice_from(f.in, f.at), SLICE("\x1f"))) {
-            r = err_set_at(e, ERR_INVALID_ENCODING, f.at,
-                           "gzip: unexpected trailing data at byte %zu", f.at);
-            break;
-        }
         int again = inflateReset(&f.z);
         ensure(again == Z_OK);
         r = read_member(&f, e);
@@ -333,39 +210,17 @@ static int end_here(const struct inflater *f, struct err *e)
                       f->at);
 }
 
-/* The Adler-32 behind zlib-wrapped data, most significant byte first. */
-static int check_adler(struct inflater *f, struct err *e)
-{
-    if (left(f) < 4) {
-        return err_set_at(e, ERR_INVALID_ENCODING, f->in.len,
-                          "deflate: the stream ends at byte %zu without its trailer", f->in.len);
-    }
-    uint32_t said = __builtin_bswap32(u32_little(f, f->at));
-    uLong sum = adler32(0, NULL, 0);
-    if (f->out->len > 0) {
-        sum = adler32_z(sum, (const Bytef *)f->out->ptr, f->out->len);
-    }
-    if (said != (uint32_t)sum) {
-        return err_set_at(e, ERR_INVALID_ENCODING, f->at,
-                          "deflate: the checksum (Adler-32) at byte %zu does not match the data",
-                          f->at);
-    }
-    f->at += 4;
-    return end_here(f, e);
-}
-
-static int inflate_stream(struct slice in, bool zlib, uint64_t bytes_max, struct buf *out,
-                          struct err *e)
+static int inflate_stream(struct slice in, enum wrapper wrapper, uint64_t bytes_max,
+                          struct buf *out, struct err *e)
 {
     struct inflater f;
-    int r = start(&f, "deflate", in, bytes_max, out, e);
+    int r = start(&f, wrapper, in, bytes_max, out, e);
     if (r != 0) {
         return r;
     }
-    f.at = zlib ? 2 : 0;
     r = inflate_blocks(&f, e);
     if (r == 0) {
-        r = zlib ? check_adler(&f, e) : end_here(&f, e);
+        r = end_here(&f, e);
     }
     (void)inflateEnd(&f.z);
     return r;
@@ -387,14 +242,14 @@ static bool is_zlib(struct slice in)
 int decode_deflate(struct slice in, uint64_t bytes_max, struct buf *out, struct err *e)
 {
     if (!is_zlib(in)) {
-        return inflate_stream(in, false, bytes_max, out, e);
+        return inflate_stream(in, WRAPPER_NONE, bytes_max, out, e);
     }
-    int r = inflate_stream(in, true, bytes_max, out, e);
+    int r = inflate_stream(in, WRAPPER_ZLIB, bytes_max, out, e);
     if (r != ERR_INVALID_ENCODING) {
         return r;
     }
     buf_clear(out);
-    return inflate_stream(in, false, bytes_max, out, NULL) == 0 ? 0 : r;
+    return inflate_stream(in, WRAPPER_NONE, bytes_max, out, NULL) == 0 ? 0 : r;
 }
 
 /* ---- zstd and Brotli ---- */

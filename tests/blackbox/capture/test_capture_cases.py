@@ -49,13 +49,13 @@ def delivering(make_server, far, *args):
 # ---- bodies ----
 
 @pytest.mark.parametrize("fault, told", [
-    (lambda z: z[:-8], r"gzip: the stream ends at byte \d+ without its trailer"),
-    (lambda z: z[:-3], r"gzip: the stream ends at byte \d+ without its trailer"),
+    (lambda z: z[:-8], r"gzip: the stream ends at byte \d+ and is incomplete"),
+    (lambda z: z[:-3], r"gzip: the stream ends at byte \d+ and is incomplete"),
     (lambda z: z[:len(z) // 2], r"gzip: the stream ends at byte \d+"),
     (lambda z: z[10:], r"gzip: there is no gzip header at byte 0"),
     (lambda z: z[:5], r"gzip: .* byte \d+"),
-    (lambda z: z[:-8] + b"\0\0\0\0" + z[-4:], r"gzip: the checksum \(CRC-32\) at byte \d+ does not match the data"),
-    (lambda z: z[:-4] + b"\1\0\0\0", r"gzip: the length at byte \d+ does not match the data"),
+    (lambda z: z[:-8] + b"\0\0\0\0" + z[-4:], r"gzip: incorrect data check at byte \d+"),
+    (lambda z: z[:-4] + b"\1\0\0\0", r"gzip: incorrect length check at byte \d+"),
     (lambda z: z[:40] + bytes([z[40] ^ 0xff]) + z[41:], r"gzip: .* byte \d+"),
     (lambda z: z + b"x", r"gzip: .* byte \d+"),
     (lambda z: b"", r"the body is empty"),

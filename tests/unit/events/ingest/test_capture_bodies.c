@@ -91,10 +91,10 @@ static void test_refused(void **state)
         unsigned status;
         const char *says;
     } cases[] = {
-        {"/batch/", GZIPPED, slice_of(gz.ptr, gz.len - 8), 400, "without its trailer"},
+        {"/batch/", GZIPPED, slice_of(gz.ptr, gz.len - 8), 400, "is incomplete"},
         {"/e/?compression=gzip", "", slice_from(gz, 10), 400, "no gzip header at byte 0"},
         {"/e/?compression=gzip", GZIPPED, slice_of(gz.ptr, 0), 400, "empty"},
-        {"/v1/batch", GZIPPED, slice_of(segment.ptr, segment.len / 2), 400, "middle of its data"},
+        {"/v1/batch", GZIPPED, slice_of(segment.ptr, segment.len / 2), 400, "is incomplete"},
         {"/batch/", GZIPPED, twice, 400, "compressed twice"},
         {"/batch/", "Content-Encoding: gzip, gzip\r\n", twice, 415, "more than one coding"},
         {"/batch/", GZIPPED GZIPPED, twice, 415, "is not supported"},

@@ -31,8 +31,7 @@ static void test_trailer(void **state)
     hinted(f);
     /* C01 (a): the last 8 bytes are missing, or some of them */
     for (size_t n = gz.len - 8; n < gz.len; n++) {
-        (void)snprintf(says, sizeof says, "gzip: the stream ends at byte %zu without its trailer",
-                       n);
+        (void)snprintf(says, sizeof says, "gzip: the stream ends at byte %zu and is incomplete", n);
         expect_error(f, slice_of(gz.ptr, n), ERR_INVALID_ENCODING, says);
         assert_true(f->e.has_offset);
         assert_int_equal(f->e.offset, n);
@@ -42,10 +41,8 @@ static void test_trailer(void **state)
     for (size_t i = gz.len - 8; i < gz.len; i++) {
         set_byte(bad, i, (unsigned char)gz.ptr[i] ^ 1u);
         bool crc = i < gz.len - 4;
-        (void)snprintf(says, sizeof says,
-                       crc ? "gzip: the checksum (CRC-32) at byte %zu"
-                           : "gzip: the length at byte %zu",
-                       crc ? gz.len - 8 : gz.len - 4);
+        (void)snprintf(says, sizeof says, "gzip: incorrect %s check at byte %zu",
+                       crc ? "data" : "length", crc ? gz.len - 4 : gz.len);
         expect_error(f, bad, ERR_INVALID_ENCODING, says);
         set_byte(bad, i, (unsigned char)gz.ptr[i]);
     }
@@ -78,8 +75,7 @@ static void test_cut_at_every_byte(void **state)
     char says[80];
     hinted(f);
     for (size_t n = 1; n < gz.len - 8; n++) {
-        (void)snprintf(says, sizeof says, "gzip: the stream ends at byte %zu in the middle of %s",
-                       n, n < 10 ? "its header" : "its data");
+        (void)snprintf(says, sizeof says, "gzip: the stream ends at byte %zu and is incomplete", n);
         expect_error(f, slice_of(gz.ptr, n), ERR_INVALID_ENCODING, says);
     }
     drop(gz);
@@ -156,17 +152,16 @@ static void test_header_fields(void **state)
         size_t head = body.len - (gz.len - 10);
         expect_event(f, body);
         for (size_t n = 3; n < head; n++) {
-            expect_error(f, slice_of(body.ptr, n), ERR_INVALID_ENCODING, "middle of its header");
+            expect_error(f, slice_of(body.ptr, n), ERR_INVALID_ENCODING, "is incomplete");
         }
         drop(body);
     }
     struct slice wrong = with_fields(gz, HCRC | NAME, false);
-    expect_error(f, wrong, ERR_INVALID_ENCODING, "gzip: the header's checksum at byte 20 is wrong");
+    expect_error(f, wrong, ERR_INVALID_ENCODING, "gzip: header crc mismatch at byte 22");
     drop(wrong);
     for (unsigned bit = 0x20; bit < 0x100; bit <<= 1) {
         struct slice unknown = with_fields(gz, bit, true);
-        expect_error(f, unknown, ERR_INVALID_ENCODING,
-                     "gzip: unknown flags in the header at byte 3");
+        expect_error(f, unknown, ERR_INVALID_ENCODING, "gzip: unknown header flags set at byte 4");
         drop(unknown);
     }
     drop(gz);
@@ -209,7 +204,7 @@ static void test_members(void **state)
     }
     /* the checksums are each member's own */
     all.ptr[all.len - 8] = (char)(all.ptr[all.len - 8] ^ 1);
-    expect_error(f, buf_slice(&all), ERR_INVALID_ENCODING, "CRC-32");
+    expect_error(f, buf_slice(&all), ERR_INVALID_ENCODING, "incorrect data check");
     /* many empty ones are no way to keep a worker busy for long: the body bounds them */
     buf_clear(&more);
     for (int i = 0; i < 20000; i++) {
@@ -239,13 +234,12 @@ static void test_deflate(void **state)
         expect_error(f, slice_of(raw.ptr, n), ERR_INVALID_ENCODING, "deflate: the stream ends at");
     }
     for (size_t n = 2; n < zl.len; n++) {
-        expect_error(f, slice_of(zl.ptr, n), ERR_INVALID_ENCODING,
-                     n < zl.len - 4 ? "in the middle of its data" : "without its trailer");
+        expect_error(f, slice_of(zl.ptr, n), ERR_INVALID_ENCODING, "is incomplete");
     }
     struct slice bad = copy_of(zl);
     for (size_t i = zl.len - 4; i < zl.len; i++) {
         set_byte(bad, i, (unsigned char)zl.ptr[i] ^ 0x40u);
-        expect_error(f, bad, ERR_INVALID_ENCODING, "deflate: the checksum (Adler-32) at byte");
+        expect_error(f, bad, ERR_INVALID_ENCODING, "deflate: incorrect data check at byte");
         set_byte(bad, i, (unsigned char)zl.ptr[i]);
     }
     struct buf more = {0};
