@@ -32,8 +32,8 @@ def bucket(minio):
 def check_documents(server, released):
     """Receipts, proofs and checkpoints stay as they were signed, and the auditor's copies still verify."""
     for command, output in released["documents"].items():
-        if command == "head --checkpoint" and server.data.name != "data":
-            continue  # A restore changes the origin. check_history_continues compares the roots.
+        if command in ("head --checkpoint", "proof {proven}") and server.data.name != "data":
+            continue  # A restore changes the checkpoint's origin. check_history_continues compares the roots.
         actual = piped_output.run(server, command.format(**released))
         assert piped_output.difference(actual, output, may_grow=False) is None, command
     for name in "proof.json", "checkpoint.txt":
