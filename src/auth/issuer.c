@@ -5,6 +5,7 @@
 
 #include "auth/key_cache.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "base/thread.h"
 #include "net/transfer.h"
 #include "os/os.h"
@@ -57,8 +58,8 @@ static int fetch(const char *url, struct net_answer *response, struct err *e)
 /* OpenID Connect appends its well-known name to the issuer; RFC 8414 puts it before the path. */
 static int fetch_metadata(struct net_answer *response, struct err *e)
 {
-    const char *host = strstr(issuer.url, "://") + 3;
-    int path = (int)(host + strcspn(host, "/") - issuer.url), end = (int)strlen(issuer.url);
+    struct slice host = text_url_authority(issuer.url);
+    int path = (int)(host.ptr + host.len - issuer.url), end = (int)strlen(issuer.url);
     char url[URL_SIZE];
     struct err second;
 

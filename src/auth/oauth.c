@@ -5,6 +5,7 @@
 
 #include "auth/issuer.h"
 #include "auth/origin.h"
+#include "base/text.h"
 #include "net/transfer.h"
 #include "os/os.h"
 #include "json/writer.h"
@@ -37,7 +38,7 @@ static void set_resource(struct resource *resource, const char *audience, unsign
 
 static bool is_secure_url(const char *url, const char *forbidden)
 {
-    return strstr(url, "://") != NULL && strpbrk(url, forbidden) == NULL &&
+    return text_url_authority(url).len != 0 && strpbrk(url, forbidden) == NULL &&
            (transfer_is_https(url) || transfer_is_loopback(url));
 }
 

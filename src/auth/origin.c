@@ -1,14 +1,15 @@
 /* Derives the server's origin from public_url, or else from the listener. */
 #include "auth/origin.h"
 
-#include <ctype.h>
 #include <stdio.h>
 
+#include "base/text.h"
 #include "http/conn.h"
+#include "net/transfer.h"
 
 static char origin[ORIGIN_SIZE];
 
-static int write_listener(const char *listen, unsigned port)
+static void write_listener(char url[ORIGIN_SIZE], const char *listen, unsigned port)
 {
     struct slice host = slice_of(listen, (size_t)(strrchr(listen, ':') - listen));
 
@@ -18,35 +19,24 @@ static int write_listener(const char *listen, unsigned port)
     } else if (slice_eq(host, SLICE("[::]"))) {
         host = SLICE("[::1]");
     }
-    return snprintf(origin, sizeof origin, "http://%.*s:%u", (int)host.len, host.ptr, port);
+    (void)snprintf(url, ORIGIN_SIZE, "http://%.*s:%u", (int)host.len, host.ptr, port);
 }
 
 void origin_set(const char *public_url, const char *listen, unsigned port)
 {
-    const char *separator = strstr(public_url, "://");
-    int size = 0;
+    char listener[ORIGIN_SIZE] = "", found[TRANSFER_PLACE_MAX];
 
-    if (separator != NULL) {
-        const char *end = separator + 3 + strcspn(separator + 3, "/?#");
-
-        size = snprintf(origin, sizeof origin, "%.*s", (int)(end - public_url), public_url);
-    } else if (strchr(listen, ':') != NULL) {
-        size = write_listener(listen, port);
+    origin[0] = '\0';
+    if (strchr(listen, ':') != NULL) {
+        write_listener(listener, listen, port);
     }
-    if (size <= 0 || size >= ORIGIN_SIZE) {
-        origin[0] = '\0';
+    if (!transfer_origin(public_url[0] != '\0' ? public_url : listener, found) ||
+        strlen(found) >= ORIGIN_SIZE ||
+        (!transfer_is_https(found) && !http_host_is_loopback(text_url_authority(found)))) {
         return;
     }
-    for (int i = 0; i < size; i++) {
-        origin[i] = (char)tolower((unsigned char)origin[i]);
-    }
-    bool https = slice_starts(slice_cstr(origin), SLICE("https:"));
-    char *colon = strrchr(origin, ':');
-    if (strcmp(colon, https ? ":443" : ":80") == 0) {
-        *colon = '\0';
-    }
-    if (!https && !http_host_is_loopback(slice_cstr(origin + strlen("http://")))) {
-        origin[0] = '\0';
+    for (size_t i = 0; i <= strlen(found); i++) {
+        origin[i] = (char)ascii_lower(found[i]);
     }
 }
 

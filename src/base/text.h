@@ -1,4 +1,4 @@
-/* text: the small parsers of names, numbers and lists. None depends on the locale. */
+/* text: small parsers of names, numbers, lists and query strings. None depends on the locale. */
 #ifndef BASE_TEXT_H
 #define BASE_TEXT_H
 
@@ -67,13 +67,101 @@ static inline struct slice text_take_until(struct slice *rest, char separator)
     return item;
 }
 
+/* Removes the next pair from a query string or form, and decodes nothing. Skips empty pairs.
+ * Without an '=', value->ptr is NULL. False at the end. */
+static inline bool text_take_pair(struct slice *rest, struct slice *name, struct slice *value)
+{
+    while (rest->len != 0) {
+        struct slice pair = text_take_until(rest, '&');
+
+        if (pair.len != 0) {
+            *value = pair;
+            *name = text_take_until(value, '=');
+            *value = name->len < pair.len ? *value : (struct slice){0};
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Decodes a name or value of a form into `out`, which has room for text.len bytes: '+' is a space
+ * and %XX a byte. A broken escape stays as it is, as in browsers, and makes the result false. */
+static inline bool text_percent_decode(struct slice text, char *out, size_t *out_len)
+{
+    bool valid = true;
+    size_t len = 0;
+
+    for (size_t i = 0; i < text.len; i++) {
+        char c = text.ptr[i];
+
+        if (c == '+') {
+            c = ' ';
+        } else if (c == '%') {
+            int high = text.len - i >= 3 ? hex_digit(text.ptr[i + 1]) : -1;
+            int low = high >= 0 ? hex_digit(text.ptr[i + 2]) : -1;
+
+            if (low >= 0) {
+                c = (char)(high << 4 | low);
+                i += 2;
+            } else {
+                valid = false;
+            }
+        }
+        out[len++] = c;
+    }
+    *out_len = len;
+    return valid;
+}
+
+/* The HOST[:PORT] of a URL as it is written, or empty. The rest of the URL follows it in memory.
+ * For text that is signed or compared byte for byte; net/transfer.h validates and normalizes. */
+static inline struct slice text_url_authority(const char *url)
+{
+    const char *separator = strstr(url, "://");
+    const char *host = separator != NULL ? separator + 3 : url + strlen(url);
+
+    return slice_of(host, strcspn(host, "/?#"));
+}
+
+static inline bool utf8_is_continuation(char c)
+{
+    return ((unsigned char)c & 0xc0) == 0x80;
+}
+
+/* The number of characters in UTF-8 text. */
+static inline size_t text_count_chars(struct slice text)
+{
+    size_t chars = 0;
+
+    for (size_t i = 0; i < text.len; i++) {
+        chars += utf8_is_continuation(text.ptr[i]) ? 0 : 1;
+    }
+    return chars;
+}
+
+/* Shortens UTF-8 text to at most chars_max characters. */
+static inline struct slice text_shorten_chars(struct slice text, size_t chars_max)
+{
+    size_t chars = 0;
+
+    if (text.len <= chars_max) {
+        return text;
+    }
+    for (size_t i = 0; i < text.len; i++) {
+        if (!utf8_is_continuation(text.ptr[i]) && chars++ == chars_max) {
+            return slice_of(text.ptr, i);
+        }
+    }
+    return text;
+}
+
 /* Shortens UTF-8 text to at most bytes_max, without splitting a character. */
 static inline struct slice text_shorten(struct slice text, size_t bytes_max)
 {
     if (text.len <= bytes_max) {
         return text;
     }
-    while (bytes_max > 0 && ((unsigned char)text.ptr[bytes_max] & 0xc0) == 0x80) {
+    while (bytes_max > 0 && utf8_is_continuation(text.ptr[bytes_max])) {
         bytes_max--;
     }
     return slice_of(text.ptr, bytes_max);

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "net/net.h"
 #include "term/output.h"
 #include "json/read.h"
@@ -196,16 +197,6 @@ void table_cell_member(struct table *t, struct slice object, const char *name)
     end_cell(t, start);
 }
 
-/* Characters, not bytes: one for each byte that does not continue another. */
-static size_t width_of(struct slice s)
-{
-    size_t n = 0;
-    for (size_t i = 0; i < s.len; i++) {
-        n += ((unsigned char)s.ptr[i] & 0xc0) != 0x80;
-    }
-    return n;
-}
-
 struct cells {
     const struct table *t;
     size_t at; /* of the next cell's text */
@@ -227,7 +218,7 @@ static bool next_cell(struct cells *c, struct slice *text)
 
 static void print_cell(struct slice text, size_t width, bool last)
 {
-    size_t have = width_of(text);
+    size_t have = text_count_chars(text);
     output_put(text);
     if (last) {
         output_put(SLICE("\n"));
@@ -245,7 +236,7 @@ bool table_end(struct table *t)
     struct cells c = {.t = t};
     while (ok && next_cell(&c, &text)) {
         size_t column = (c.next - 1) % t->columns;
-        size_t w = width_of(text);
+        size_t w = text_count_chars(text);
         w = w > PADDING_MAX ? PADDING_MAX : w;
         width[column] = w > width[column] ? w : width[column];
     }

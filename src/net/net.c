@@ -146,8 +146,7 @@ static void note_line(struct exchange *x, struct slice line)
         x->closing = !slice_eq_fold(value, SLICE("keep-alive"));
     }
     for (size_t i = 0; i < name.len; i++) {
-        char c = name.ptr[i];
-        buf_put_char(head, c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c);
+        buf_put_char(head, (char)ascii_lower(name.ptr[i]));
     }
     buf_put_cstr(head, ": ");
     buf_put_slice(head, value);

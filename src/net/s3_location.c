@@ -1,6 +1,7 @@
 /* Validates bucket addresses and object keys before they reach a URL or a header. */
 #include "net/s3_location.h"
 
+#include "base/text.h"
 #include "net/transfer.h"
 #include "json/write.h"
 
@@ -13,17 +14,9 @@ static bool consists_of(const char *text, const char *characters)
     return text[0] != '\0' && text[strspn(text, characters)] == '\0';
 }
 
-static struct slice authority(const struct s3_location *at)
-{
-    const char *separator = strstr(at->endpoint, "://");
-    const char *host = separator == NULL ? "" : separator + 3;
-
-    return slice_of(host, strspn(host, NAME ".:[]"));
-}
-
 struct slice s3_location_base(const struct s3_location *at)
 {
-    struct slice host = authority(at), path = slice_cstr(host.ptr + host.len);
+    struct slice host = text_url_authority(at->endpoint), path = slice_cstr(host.ptr + host.len);
 
     path.len -= path.len > 0 && path.ptr[path.len - 1] == '/';
     return path;
@@ -34,7 +27,8 @@ int s3_location_check(const struct s3_location *at, struct err *e)
     char origin[TRANSFER_PLACE_MAX];
     struct slice base = s3_location_base(at);
 
-    if (authority(at).len == 0 || !transfer_place(at->endpoint, origin) ||
+    if (!text_is_name(text_url_authority(at->endpoint), SIZE_MAX, "-_.:[]") ||
+        !transfer_place(at->endpoint, origin) ||
         (base.len > 0 && (base.ptr[0] != '/' || !consists_of(base.ptr, NAME "./~") ||
                           !s3_key_valid(slice_from(base, 1))))) {
         return err_set(e, ERR_USAGE,
@@ -61,7 +55,7 @@ bool s3_location_equal(const struct s3_location *a, const struct s3_location *b)
 
 bool s3_location_uses_path(const struct s3_location *at)
 {
-    struct slice host = authority(at);
+    struct slice host = text_url_authority(at->endpoint);
     bool is_domain = memchr(host.ptr, '.', host.len) != NULL && host.ptr[0] != '[' &&
                      strspn(host.ptr, DIGITS ".:") < host.len;
 
@@ -75,7 +69,7 @@ void s3_location_put_host(struct buf *out, const struct s3_location *at)
     if (!s3_location_uses_path(at)) {
         buf_printf(out, "%s.", at->bucket);
     }
-    buf_put_slice(out, authority(at));
+    buf_put_slice(out, text_url_authority(at->endpoint));
 }
 
 bool s3_key_valid(struct slice key)

@@ -19,6 +19,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "net/net_internal.h"
 #include "net/outbound.h"
 #include "net/reply.h"
@@ -117,28 +118,15 @@ static enum transfer_end connect_to(struct talk *k, struct err *e)
 
 /* ---- the head ---- */
 
-/* Host without the port that the scheme has anyway, as everybody sends it. */
-static void put_host(struct buf *out, const char *place)
-{
-    const char *host = strstr(place, "://") + 3;
-    size_t n = strlen(host);
-
-    if (strncmp(place, "https:", 6) == 0 && n > 4 && strcmp(host + n - 4, ":443") == 0) {
-        n -= 4;
-    } else if (strncmp(place, "http:", 5) == 0 && n > 3 && strcmp(host + n - 3, ":80") == 0) {
-        n -= 3;
-    }
-    buf_put(out, host, n);
-}
-
 static bool make_head(struct talk *k)
 {
     const struct transfer *t = k->t;
-    const char *host = strstr(t->url, "://");
-    const char *path = host == NULL ? NULL : host + 3 + strcspn(host + 3, "/?#");
+    struct slice authority = text_url_authority(t->url);
+    const char *path = authority.ptr + authority.len;
+    char origin[TRANSFER_PLACE_MAX];
     struct buf *b = &k->head;
 
-    if (path == NULL || strpbrk(path, " \r\n") != NULL) {
+    if (authority.len == 0 || strpbrk(path, " \r\n") != NULL || !transfer_origin(t->url, origin)) {
         return false;
     }
     buf_init(b, HEAD_BYTES_MAX);
@@ -146,7 +134,7 @@ static bool make_head(struct talk *k)
     buf_put_cstr(b, path[0] == '/' ? " " : " /");
     buf_put_cstr(b, path);
     buf_put_cstr(b, " HTTP/1.1\r\nHost: ");
-    put_host(b, k->place);
+    buf_put_slice(b, text_url_authority(origin));
     buf_put_cstr(b, "\r\nConnection: close\r\nAccept: */*\r\n");
     for (size_t i = 0; i < t->header_count; i++) {
         if (!net_header_is_clean(&t->header[i])) {

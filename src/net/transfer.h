@@ -47,6 +47,8 @@ enum transfer_end transfer_do(const struct transfer *t, struct net_answer *answe
 
 /* Where a URL leads: "scheme://host:port", for texts and comparisons. False: no http(s) URL. */
 bool transfer_place(const char *url, char out[TRANSFER_PLACE_MAX]);
+/* The same without the scheme's default port, as in the Origin and Host headers. */
+bool transfer_origin(const char *url, char out[TRANSFER_PLACE_MAX]);
 /* A URL that is secured, or plain and of this machine itself (127.0.0.0/8, ::1, localhost). */
 bool transfer_is_https(const char *url);
 bool transfer_is_loopback(const char *url);

@@ -46,6 +46,21 @@ bool transfer_place(const char *url, char out[TRANSFER_PLACE_MAX])
     return ok;
 }
 
+bool transfer_origin(const char *url, char out[TRANSFER_PLACE_MAX])
+{
+    struct parts p = {0};
+    bool ok = parts_of(url, &p);
+
+    if (ok) {
+        bool implied = strcmp(p.port, strcmp(p.scheme, "https") == 0 ? "443" : "80") == 0;
+        int n = snprintf(out, TRANSFER_PLACE_MAX, "%s://%s%s%s", p.scheme, p.host,
+                         implied ? "" : ":", implied ? "" : p.port);
+        ok = n > 0 && n < TRANSFER_PLACE_MAX;
+    }
+    parts_free(&p);
+    return ok;
+}
+
 bool transfer_is_https(const char *url)
 {
     struct parts p = {0};

@@ -21,6 +21,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/stall.h"
+#include "base/text.h"
 #include "base/thread.h"
 #include "cluster/membership.h"
 #include "events/ingest/unknown_endpoint.h"
@@ -218,7 +219,7 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
                              .token = buf_slice(&c->token),
                              .socket_requires_token = c->socket_requires_token,
                              .proxy_authenticates = c->proxy_authenticates,
-                             .public_host = serve_public_host(c),
+                             .public_host = text_url_authority(c->public_url),
                              .routes = sv->routes,
                              .route_count = sv->route_count,
                              .hooks = {on_turn, on_tick, on_stopping, sv},

@@ -30,13 +30,6 @@ struct http_limits serve_limits(const struct config *c)
     return l;
 }
 
-struct slice serve_public_host(const struct config *c)
-{
-    const char *scheme_end = strstr(c->public_url, "://");
-    const char *host = scheme_end != NULL ? scheme_end + 3 : "";
-    return slice_of(host, strcspn(host, "/"));
-}
-
 int serve_make_routes(struct serve *sv, struct err *e)
 {
     size_t events = HISTORY_ROUTES + capture_route_count();

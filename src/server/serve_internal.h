@@ -54,8 +54,6 @@ void serve_wake(void *ctx);
 
 /* serve_http.c */
 struct http_limits serve_limits(const struct config *c);
-/* The HOST[:PORT] of public_url, or empty. */
-struct slice serve_public_host(const struct config *c);
 int serve_make_routes(struct serve *sv, struct err *e) MUST_CHECK;
 int serve_listen(struct http_server *server, const struct config *c, struct err *e) MUST_CHECK;
 

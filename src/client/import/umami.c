@@ -54,26 +54,16 @@ static void put_url(struct import_line *out, const char *name, struct slice host
 /* Older versions of Umami keep campaigns only in the query string. */
 static void put_parameter(struct import_line *out, const char *name, struct slice query)
 {
-    struct slice v = {0};
+    struct buf *decoded = &out->scratch;
+    struct slice key, value;
 
-    while (query.len > 0 && v.len == 0) {
-        v = text_take_until(&query, '&');
-        if (!slice_eq(text_take_until(&v, '='), slice_cstr(name))) {
-            v.len = 0;
+    decoded->len = 0;
+    while (text_take_pair(&query, &key, &value)) {
+        if (value.len > 0 && slice_eq(key, slice_cstr(name)) && buf_reserve(decoded, value.len)) {
+            (void)text_percent_decode(value, decoded->ptr, &decoded->len);
+            jw_text(&out->text, name, buf_slice(decoded));
+            return;
         }
-    }
-    out->scratch.len = 0;
-    for (size_t i = 0; i < v.len; i++) {
-        int c = v.ptr[i] == '+' ? ' ' : v.ptr[i];
-
-        if (c == '%' && i + 2 < v.len && (hex_digit(v.ptr[i + 1]) | hex_digit(v.ptr[i + 2])) >= 0) {
-            c = hex_digit(v.ptr[i + 1]) * 16 + hex_digit(v.ptr[i + 2]);
-            i += 2;
-        }
-        buf_put_char(&out->scratch, (char)c);
-    }
-    if (v.len > 0) {
-        jw_text(&out->text, name, buf_slice(&out->scratch));
     }
 }
 

@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "base/text.h"
 #include "events/parts/guard.h"
 #include "events/schema/persons_schema.h"
 
@@ -12,13 +13,11 @@
 
 void erasure_set_id(struct erase_ids *ids, struct slice text)
 {
-    size_t chars = 0;
+    struct slice prefix = text_shorten_chars(text, POSTHOG_ID_CHARS);
 
     ids->count = 0;
-    for (size_t i = 0; i < text.len && ids->count == 0; i++) {
-        if (((unsigned char)text.ptr[i] & 0xc0) != 0x80 && chars++ == POSTHOG_ID_CHARS) {
-            ids->id[ids->count++] = slice_of(text.ptr, i);
-        }
+    if (prefix.len < text.len) {
+        ids->id[ids->count++] = prefix;
     }
     ids->id[ids->count++] = text; /* after its prefix, so they are sorted */
 }

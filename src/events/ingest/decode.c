@@ -24,6 +24,7 @@
  * Every stage's output is bounded by decoded_bytes_max, stages free their input, and there are at
  * most five. Answers: see decode.h; nothing here stops the server or aborts on input. */
 #include "base/ensure.h"
+#include "base/text.h"
 #include "events/ingest/decode_internal.h"
 
 enum coding {
@@ -48,25 +49,10 @@ struct decoding {
 static const char supported[] =
     "gzip, deflate and identity are supported, and in PostHog v1 also br and zstd";
 
-bool decode_name_is(struct slice name, const char *lower)
-{
-    if (name.len != strlen(lower)) {
-        return false;
-    }
-    for (size_t i = 0; i < name.len; i++) {
-        char c = name.ptr[i];
-        if ((c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c) != lower[i]) {
-            return false;
-        }
-    }
-    return true;
-}
-
 /* Up to a character, or all of it. */
 static struct slice before(struct slice s, char c)
 {
-    const char *at = s.len == 0 ? NULL : memchr(s.ptr, c, s.len);
-    return at == NULL ? s : slice_of(s.ptr, (size_t)(at - s.ptr));
+    return text_take_until(&s, c);
 }
 
 /* ---- hints ---- */
@@ -80,7 +66,7 @@ static bool find_coding(const struct coding_name *names, size_t count, struct sl
                         enum coding *out)
 {
     for (size_t i = 0; i < count; i++) {
-        if (decode_name_is(name, names[i].name)) {
+        if (slice_eq_fold(name, slice_cstr(names[i].name))) {
             *out = names[i].coding;
             return true;
         }
@@ -319,8 +305,8 @@ static bool is_json(struct slice text)
 
 static int by_content(struct decoding *g, struct err *e)
 {
-    bool declared = decode_name_is(slice_trim(before(g->how->content_type, ';')),
-                                   "application/x-www-form-urlencoded");
+    bool declared = slice_eq_fold(slice_trim(before(g->how->content_type, ';')),
+                                  SLICE("application/x-www-form-urlencoded"));
     bool posthog = g->how->mode != DECODE_SEGMENT;
     bool no_base64 = !posthog;
     int r = 0;

@@ -38,7 +38,7 @@ static int next_value(struct slice in, size_t i, size_t *used)
     static const struct {
         char text[3];
         unsigned char c;
-    } escapes[] = {{"2B", '+'}, {"2F", '/'}, {"3D", '='}, {"20", ' '}};
+    } escapes[] = {{"2b", '+'}, {"2f", '/'}, {"3d", '='}, {"20", ' '}};
     *used = 1;
     if (in.ptr[i] != '%') {
         return value_of((unsigned char)in.ptr[i]);
@@ -47,8 +47,7 @@ static int next_value(struct slice in, size_t i, size_t *used)
         return BAD;
     }
     for (size_t k = 0; k < sizeof escapes / sizeof *escapes; k++) {
-        char low = in.ptr[i + 2];
-        low = low >= 'a' && low <= 'z' ? (char)(low - 'a' + 'A') : low;
+        int low = ascii_lower(in.ptr[i + 2]);
         if (in.ptr[i + 1] == escapes[k].text[0] && low == escapes[k].text[1]) {
             *used = 3;
             return value_of(escapes[k].c);

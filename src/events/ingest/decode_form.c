@@ -43,41 +43,33 @@ bool decode_looks_form(struct slice in, bool declared)
     return false;
 }
 
-static void take_field(struct slice pair, const char *name, bool *has, struct slice *value)
-{
-    if (!*has && slice_starts(pair, slice_cstr(name))) {
-        *has = true;
-        *value = slice_from(pair, strlen(name));
-    }
-}
-
 void decode_form_fields(struct slice in, struct decode_form *out)
 {
+    struct slice name, value;
     *out = (struct decode_form){0};
-    while (in.len > 0) {
-        struct slice pair = text_take_until(&in, '&');
-        take_field(pair, "data=", &out->has_data, &out->data);
-        take_field(pair, "compression=", &out->has_compression, &out->compression);
+    while (text_take_pair(&in, &name, &value)) {
+        if (value.ptr == NULL) {
+            continue;
+        }
+        if (!out->has_data && slice_eq(name, SLICE("data"))) {
+            out->has_data = true;
+            out->data = value;
+        } else if (!out->has_compression && slice_eq(name, SLICE("compression"))) {
+            out->has_compression = true;
+            out->compression = value;
+        }
     }
 }
 
 int decode_percent(struct slice in, struct buf *out, struct err *e)
 {
+    size_t len = 0;
     if (!buf_reserve(out, in.len)) {
         return err_set(e, ERR_NO_MEMORY, "form: out of memory for the body");
     }
-    for (size_t i = 0; i < in.len; i++) {
-        char c = in.ptr[i] == '+' ? ' ' : in.ptr[i];
-        if (c == '%' && in.len - i >= 3) {
-            int high = hex_digit(in.ptr[i + 1]);
-            int low = hex_digit(in.ptr[i + 2]);
-            if (high >= 0 && low >= 0) {
-                c = (char)(high << 4 | low);
-                i += 2;
-            }
-        }
-        out->ptr[out->len] = c;
-        out->len++;
+    if (in.len != 0) {
+        (void)text_percent_decode(in, out->ptr + out->len, &len);
     }
+    out->len += len;
     return 0;
 }

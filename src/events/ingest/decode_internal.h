@@ -45,9 +45,6 @@ bool decode_looks_form(struct slice in, bool declared);
 void decode_form_fields(struct slice in, struct decode_form *out);
 /* '+' is a space, %XX a byte; a broken escape stays as it is (WHATWG URL, "percent-decode"). */
 int decode_percent(struct slice in, struct buf *out, struct err *e) MUST_CHECK;
-
-/* Names of a Content-Encoding or of a compression parameter, in any case. */
-bool decode_name_is(struct slice name, const char *lower);
 bool decode_is_brotli(const struct decode_request *how);
 
 #endif

@@ -226,18 +226,16 @@ static void take_pair(struct capture_batch *b, struct slice name, struct slice v
  * `data` is refused). */
 static int read_query(struct capture_batch *b, struct err *e)
 {
-    struct slice rest = http_query(b->req);
-    while (rest.len > 0) {
-        struct slice pair = text_take_until(&rest, '&');
-        struct http_pairs one = {.rest = pair};
-        struct slice name;
+    struct http_pairs pairs = {.rest = http_query(b->req)};
+    while (pairs.rest.len > 0) {
+        struct slice name = {0};
         struct slice value;
-        int r = http_next_pair(&one, http_arena(b->req), &name, &value);
+        int r = http_next_pair(&pairs, http_arena(b->req), &name, &value);
         if (r == 1) {
             take_pair(b, name, value);
         } else if (r == ERR_NO_MEMORY) {
             return err_set(e, r, "out of memory for the query string");
-        } else if (r != 0 && b->dialect == CAPTURE_POSTHOG && slice_starts(pair, SLICE("data="))) {
+        } else if (r != 0 && b->dialect == CAPTURE_POSTHOG && slice_eq(name, SLICE("data"))) {
             return err_set(e, ERR_INVALID_ENCODING,
                            "the query parameter data is not percent-encoded UTF-8");
         }

@@ -13,6 +13,7 @@
  * created_at, which stays the same over retries. */
 #include <stdlib.h>
 
+#include "base/text.h"
 #include "events/ingest/identity.h"
 #include "events/ingest/posthog_fields.h"
 #include "events/persons/flag.h"
@@ -23,15 +24,6 @@ struct text_rule {
     size_t chars_max;
     const char *missing, *long_;
 };
-
-static size_t chars_of(struct slice s)
-{
-    size_t n = 0;
-    for (size_t i = 0; i < s.len; i++) {
-        n += ((unsigned char)s.ptr[i] & 0xC0) != 0x80 ? 1 : 0;
-    }
-    return n;
-}
 
 static const char *take_text(struct capture_batch *b, struct slice value,
                              const struct text_rule *rule, struct slice *out, bool *memory)
@@ -47,7 +39,7 @@ static const char *take_text(struct capture_batch *b, struct slice value,
     if (out->len == 0) {
         return rule->missing;
     }
-    return chars_of(*out) > rule->chars_max ? rule->long_ : NULL;
+    return text_count_chars(*out) > rule->chars_max ? rule->long_ : NULL;
 }
 
 /* An object where there is anything, and flags that are flags. */

@@ -48,11 +48,10 @@ static void answer(struct http_request *req, const char *type, struct buf *out)
 /* The value of a query parameter that needs no decoding: a word or a number. */
 static struct slice parameter(const struct http_request *req, struct slice name)
 {
-    struct slice rest = http_query(req);
-    while (rest.len > 0) {
-        struct slice pair = text_take_until(&rest, '&');
-        if (pair.len > name.len && slice_starts(pair, name) && pair.ptr[name.len] == '=') {
-            return slice_from(pair, name.len + 1);
+    struct slice rest = http_query(req), key, value;
+    while (text_take_pair(&rest, &key, &value)) {
+        if (value.ptr != NULL && slice_eq(key, name)) {
+            return value;
         }
     }
     return (struct slice){0};

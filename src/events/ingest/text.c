@@ -3,30 +3,13 @@
  * The event's own text is kept byte for byte elsewhere; columns are for queries, so they hold valid
  * UTF-8 without NUL, whatever the SDK sent (ARCHITECTURE section 4). What is already so is not
  * copied. All of this answers clients; nothing stops or aborts. */
+#include "base/text.h"
 #include "base/ensure.h"
 #include "events/ingest/internal.h"
 #include "json/read.h"
 #include "json/write.h"
 
 #define REPLACEMENT "\xEF\xBF\xBD" /* U+FFFD */
-
-/* Behind the first chars_max characters of valid UTF-8. */
-static struct slice cut(struct slice s, size_t chars_max)
-{
-    size_t chars = 0;
-    if (chars_max == 0 || s.len <= chars_max) {
-        return s;
-    }
-    for (size_t i = 0; i < s.len; i++) {
-        bool begins = ((unsigned char)s.ptr[i] & 0xC0) != 0x80;
-        if (begins && chars == chars_max) {
-            s.len = i;
-            break;
-        }
-        chars += begins ? 1 : 0;
-    }
-    return s;
-}
 
 /* What is sound of a text is found piece by piece. A look for NUL goes past bytes that are no
  * UTF-8, and the other way round, so the next NUL is remembered: a text that has many of either,
@@ -129,7 +112,7 @@ bool capture_plain(struct capture_batch *b, struct slice text, size_t chars_max,
     if (!mend(&b->arena, text, out)) {
         return false;
     }
-    *out = cut(*out, chars_max);
+    *out = chars_max != 0 ? text_shorten_chars(*out, chars_max) : *out;
     return true;
 }
 

@@ -2,8 +2,6 @@
  * $create_alias, and its other calls to an $identify without traits if they have both ids. */
 #include "events/persons/person_rules.h"
 
-#include <ctype.h>
-
 #include "base/log.h"
 #include "base/metrics.h"
 #include "events/persons/flag.h"
@@ -150,13 +148,7 @@ static bool is_placeholder(struct slice id)
         found = (unsigned char)id.ptr[i] <= ' ';
     }
     for (size_t i = 0; !found && i < sizeof any_case / sizeof *any_case; i++) {
-        size_t same = 0;
-
-        while (same < id.len && any_case[i][same] != '\0' &&
-               tolower((unsigned char)id.ptr[same]) == any_case[i][same]) {
-            same++;
-        }
-        found = same == id.len && any_case[i][same] == '\0';
+        found = slice_eq_fold(id, slice_cstr(any_case[i]));
     }
     for (size_t i = 0; !found && i < sizeof exact / sizeof *exact; i++) {
         found = slice_eq(id, slice_cstr(exact[i]));

@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "base/text.h"
 #include "events/query/gate.h"
 #include "events/query/property_sql.h"
 #include "events/query/rewrite.h"
@@ -162,20 +163,12 @@ void query_loop(const struct query_backend *backend, void *ctx, struct slice pro
     }
 }
 
-static size_t character_start(struct slice text, size_t at)
-{
-    while (at > 0 && ((unsigned char)text.ptr[at] & 0xc0) == 0x80) {
-        at--;
-    }
-    return at;
-}
-
 bool query_split_error(struct slice text, struct slice *head, struct slice *tail)
 {
     if (text.len <= 2 * ERROR_PART_BYTES) {
         return false;
     }
-    *head = slice_of(text.ptr, character_start(text, ERROR_PART_BYTES));
-    *tail = slice_from(text, character_start(text, text.len - ERROR_PART_BYTES));
+    *head = text_shorten(text, ERROR_PART_BYTES);
+    *tail = slice_from(text, text_shorten(text, text.len - ERROR_PART_BYTES).len);
     return true;
 }

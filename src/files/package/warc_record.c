@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/slice.h"
 
 static const char length_name[] = "content-length";
 static const char trailer[] = "\r\n\r\n";
@@ -82,7 +83,7 @@ static int begin_value(struct warc_record *w, struct err *e)
 
 static int take_name(struct warc_record *w, unsigned char c, struct err *e)
 {
-    unsigned char lower = c >= 'A' && c <= 'Z' ? (unsigned char)(c + ('a' - 'A')) : c;
+    unsigned char lower = (unsigned char)ascii_lower((char)c);
 
     if (c == ':') {
         return begin_value(w, e);

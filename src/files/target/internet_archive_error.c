@@ -21,11 +21,8 @@ static bool number(struct slice digits, unsigned base, uint32_t *out)
     uint32_t v = 0;
 
     for (size_t i = 0; i < digits.len; i++) {
-        char c = digits.ptr[i];
-        unsigned d = c >= '0' && c <= '9'   ? (unsigned)(c - '0')
-                     : c >= 'a' && c <= 'f' ? (unsigned)(c - 'a') + 10
-                     : c >= 'A' && c <= 'F' ? (unsigned)(c - 'A') + 10
-                                            : 99;
+        unsigned d = (unsigned)hex_digit(digits.ptr[i]); /* -1 exceeds every base */
+
         if (d >= base || v > 0x10ffff) {
             return false;
         }

@@ -412,6 +412,10 @@ static void test_urls(void **state)
     assert_string_equal(place, "https://s3.us.archive.org:443");
     assert_false(transfer_place("https://user:pw@archive.org/", place));
     assert_false(transfer_place("file:///etc/passwd", place));
+    assert_true(transfer_origin("HTTPS://a:443/b?c", place));
+    assert_string_equal(place, "https://a");
+    assert_true(transfer_origin("http://[::1]:443", place));
+    assert_string_equal(place, "http://[::1]:443");
     assert_true(transfer_is_https("https://a/"));
     assert_false(transfer_is_https("http://a/"));
     assert_true(transfer_is_loopback("http://127.0.0.1:80/"));
