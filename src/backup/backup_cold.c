@@ -9,8 +9,8 @@
 #include "base/log.h"
 #include "events/engine/cold.h"
 #include "events/schema/events_schema.h"
+#include "os/file.h"
 #include "os/os.h"
-#include "os/text_file.h"
 #include "store/disk_reserve.h"
 
 #define SNAPSHOTS      "engine/" COLD_BACKUP_DIR
@@ -101,7 +101,7 @@ int backup_cold_definition(struct backup *b, const char *path, struct err *e)
     struct buf text = {0};
     int r = backup_join(full, b->data, path, e);
 
-    r = r != 0 ? r : text_file_load(full, DEFINITION_MAX, &text, e);
+    r = r != 0 ? r : os_load_file(full, DEFINITION_MAX, &text, e);
     buf_put_char(&text, '\0');
     if (r == 0 && text.failed) {
         r = err_set(e, ERR_NO_MEMORY, "out of memory");

@@ -47,6 +47,31 @@ int64_t os_read_in(const char *dir, const char *name, void *out, size_t size)
     return path_join(path, dir, name, NULL) != 0 ? -ENAMETOOLONG : os_read_file(path, out, size);
 }
 
+int os_load_file(const char *path, size_t bytes_max, struct buf *out, struct err *e)
+{
+    struct os_stat st = {0};
+    int fd = os_open(path, O_RDONLY | O_NONBLOCK, 0);
+
+    if (fd < 0) {
+        return err_os(e, fd, "open", path);
+    }
+    int r = os_fstat(fd, &st);
+    if (r < 0) {
+        r = err_os(e, r, "read", path);
+    } else if (st.size > bytes_max) {
+        r = err_set(e, ERR_BODY_TOO_LARGE, "%.200s is larger than %zu bytes", path, bytes_max);
+    } else if (!buf_reserve(out, (size_t)st.size)) {
+        r = err_set(e, ERR_NO_MEMORY, "%.200s: out of memory", path);
+    } else if (st.size != 0) {
+        int64_t n = os_pread_full(fd, out->ptr + out->len, (size_t)st.size, 0);
+
+        r = n < 0 ? err_os(e, (int)n, "read", path) : 0;
+        out->len += n < 0 ? 0 : (size_t)n;
+    }
+    (void)os_close(fd);
+    return r;
+}
+
 static int write_new(const char *path, struct slice bytes, unsigned mode)
 {
     int fd = os_open(path, O_WRONLY | O_CREAT | O_EXCL, mode);

@@ -2,6 +2,7 @@
 #ifndef OS_FILE_H
 #define OS_FILE_H
 
+#include "base/buf.h"
 #include "base/err.h"
 #include "base/slice.h"
 
@@ -19,6 +20,9 @@ bool os_is_missing(const char *dir, const char *name);
 int64_t os_read_file(const char *path, void *out, size_t size);
 /* The same for dir/name. */
 int64_t os_read_in(const char *dir, const char *name, void *out, size_t size);
+/* Appends a whole file to `out`, which the caller frees even after an error. Returns
+ * ERR_BODY_TOO_LARGE if it has more than bytes_max, ERR_IO or ERR_NO_MEMORY. */
+int os_load_file(const char *path, size_t bytes_max, struct buf *out, struct err *e) MUST_CHECK;
 
 /* Writes and syncs temp, renames it to path, and syncs dir, which holds both. A crash leaves the
  * old file or the whole new one, and perhaps temp. A leftover temp is replaced, never followed or

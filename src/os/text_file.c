@@ -3,6 +3,8 @@
  * at the start of their buffer, so the result does not depend on where a read ends. */
 #include "os/text_file.h"
 
+#include <errno.h>
+#include <iconv.h>
 #include <stdlib.h>
 
 #include "os/decompressor.h"
@@ -24,7 +26,8 @@ struct text_file {
     void *ctx;
     struct slice memory;
     uint64_t offset;
-    enum { ENCODING_UNKNOWN, ENCODING_UTF8, ENCODING_UTF16LE, ENCODING_UTF16BE } encoding;
+    enum { ENCODING_UNKNOWN, ENCODING_UTF8, ENCODING_UTF16 } encoding;
+    iconv_t converter; /* open if the encoding is UTF-16 */
     struct decompressor decompressor;
     bool detected; /* the compression is known */
     bool buffered; /* there may be more output without more input */
@@ -119,54 +122,35 @@ static void detect_encoding(struct text_file *f)
             return;
         }
     }
-    f->encoding = ENCODING_UTF8;
     if (starts_with(s, SLICE("\xef\xbb\xbf"))) {
+        f->encoding = ENCODING_UTF8;
         consume(s, 3);
     } else if (starts_with(s, SLICE("\xff\xfe")) || starts_with(s, SLICE("\xfe\xff"))) {
-        f->encoding = p[0] == 0xff ? ENCODING_UTF16LE : ENCODING_UTF16BE;
+        f->converter = iconv_open("UTF-8", p[0] == 0xff ? "UTF-16LE" : "UTF-16BE");
+        if ((intptr_t)f->converter == -1) {
+            fail(f, ERR_INVALID_ENCODING, "cannot load the UTF-16 converter; save it as UTF-8");
+            return;
+        }
+        f->encoding = ENCODING_UTF16;
         consume(s, 2);
     } else if (s->len >= DETECT_BYTES && !p[0] != !p[1] && !p[0] == !p[2] && !p[1] == !p[3]) {
-        /* Every other byte is zero: ASCII characters in UTF-16 without a byte order mark. */
-        f->encoding = p[1] == 0 ? ENCODING_UTF16LE : ENCODING_UTF16BE;
+        fail(f, ERR_INVALID_ENCODING,
+             "every other byte is zero, as in UTF-16 without a byte order mark; save it as UTF-8");
+    } else {
+        f->encoding = ENCODING_UTF8;
     }
 }
 
-static uint32_t utf16_unit(const struct text_file *f, size_t at)
-{
-    uint32_t first = f->plain.bytes[at];
-    uint32_t second = f->plain.bytes[at + 1];
-    return f->encoding == ENCODING_UTF16LE ? second << 8 | first : first << 8 | second;
-}
-
-static void put_utf8(struct text_file *f, uint32_t c)
-{
-    static const unsigned char lead[] = {0x00, 0xc0, 0xe0, 0xf0};
-    unsigned more = c < 0x80 ? 0 : c < 0x800 ? 1 : c < 0x10000 ? 2 : 3;
-    f->text[f->text_len++] = (char)(lead[more] | c >> (6 * more));
-    for (; more > 0; more--) {
-        f->text[f->text_len++] = (char)(0x80 | (c >> (6 * (more - 1)) & 0x3f));
-    }
-}
-
+/* `text` has room for all of `plain`: two bytes of UTF-16 give at most three of UTF-8. */
 static void decode_utf16(struct text_file *f)
 {
-    size_t at = 0;
-    for (; at + 2 <= f->plain.len; at += 2) {
-        uint32_t c = utf16_unit(f, at);
-        bool high = (c & 0xfc00) == 0xd800;
-        if (high && at + 4 > f->plain.len) {
-            break;
-        }
-        if (high && (utf16_unit(f, at + 2) & 0xfc00) == 0xdc00) {
-            at += 2;
-            c = 0x10000 + ((c & 0x3ff) << 10 | (utf16_unit(f, at) & 0x3ff));
-        } else if ((c & 0xf800) == 0xd800) {
-            fail(f, ERR_INVALID_ENCODING, "the UTF-16 text has an unpaired surrogate");
-            break;
-        }
-        put_utf8(f, c);
+    char *in = (char *)f->plain.bytes, *out = f->text + f->text_len;
+    size_t in_left = f->plain.len, out_left = sizeof f->text - f->text_len;
+    if (iconv(f->converter, &in, &in_left, &out, &out_left) == (size_t)-1 && errno == EILSEQ) {
+        fail(f, ERR_INVALID_ENCODING, "the UTF-16 text has an unpaired surrogate");
     }
-    consume(&f->plain, at);
+    f->text_len = (size_t)(out - f->text);
+    consume(&f->plain, f->plain.len - in_left);
     if (f->plain.ended && f->plain.len > 0) {
         fail(f, ERR_INVALID_ENCODING, "the UTF-16 text ends in the middle of a character");
     }
@@ -199,7 +183,7 @@ static void decode(struct text_file *f)
         memcpy(f->text + f->text_len, f->plain.bytes, f->plain.len);
         f->text_len += f->plain.len;
         f->plain.len = 0;
-    } else if (f->encoding != ENCODING_UNKNOWN) {
+    } else if (f->encoding == ENCODING_UTF16) {
         decode_utf16(f);
     }
     convert_line_endings(f);
@@ -226,6 +210,13 @@ void text_file_close(struct text_file *f)
 {
     if (f == NULL) {
         return;
+    }
+    if (f->encoding == ENCODING_UTF16) {
+        /* iconv keeps a copy of the text, which may be a secret. Converting zeros overwrites it. */
+        f->plain = (struct stage){.len = CHUNK_BYTES};
+        f->text_len = 0;
+        decode_utf16(f);
+        (void)iconv_close(f->converter);
     }
     decompressor_free(&f->decompressor);
     explicit_bzero(f, sizeof *f);

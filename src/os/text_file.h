@@ -1,8 +1,9 @@
 /* text_file: reads text files as people save them, and returns UTF-8 with LF line endings.
  *
  * The format is detected from the first four bytes; only Brotli needs a name that ends in .br. It,
- * gzip and zstd are decompressed, a byte order mark is dropped, UTF-16 is converted and CRLF
- * becomes LF. All other bytes pass through unchanged, so the caller's parser still validates UTF-8.
+ * gzip and zstd are decompressed, a byte order mark is dropped, UTF-16 that has one is converted,
+ * and CRLF becomes LF. All other bytes pass through unchanged, so the caller's parser still
+ * validates UTF-8. Files that Tallyman writes itself are read with os/file.h.
  *
  * Every error message names the file and quotes none of its content. ERR_INVALID_ENCODING means
  * damaged data, or an unsupported format such as zip. The other errors are ERR_IO (with

@@ -12,7 +12,6 @@
 #include "history/proofs/head_key.h"
 #include "os/file.h"
 #include "os/os.h"
-#include "os/text_file.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"
 #include "store/restore/backup_record.h"
@@ -151,7 +150,7 @@ static void check_restore(const struct manage *m)
     struct err e = {0};
     bool due = m->node == NULL && !os_is_missing(m->data, UNREVIEWED_FILE);
     bool read = due && path_join(path, m->data, UNREVIEWED_FILE, &e) == 0 &&
-                text_file_load(path, sizeof path, &text, &e) == 0 && text.len != 0;
+                os_load_file(path, sizeof path, &text, &e) == 0 && text.len != 0;
     struct slice detail = read ? slice_trim(buf_slice(&text)) : slice_cstr(e.text);
 
     REPORT(due, restore_unreviewed, "", "%.*s", (int)detail.len, detail.ptr);

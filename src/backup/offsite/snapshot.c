@@ -7,7 +7,7 @@
 
 #include "backup/backup.h"
 #include "backup/offsite/bucket.h"
-#include "os/text_file.h"
+#include "os/file.h"
 #include "json/field.h"
 
 #define FOLDER       "backups/"
@@ -79,7 +79,7 @@ int snapshot_build(struct snapshot *s, const char *list_path, struct err *e)
     char header[HEADER_MAX];
 
     buf_put_slice(&s->text, header_of(s, header));
-    int r = text_file_load(list_path, snapshot_list_max(), &s->text, e);
+    int r = os_load_file(list_path, snapshot_list_max(), &s->text, e);
     if (r == ERR_BODY_TOO_LARGE) {
         return err_set(e, r,
                        "the list of files is over its limit of %zu bytes: " SNAPSHOT_LIST_REMEDY,

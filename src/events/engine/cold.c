@@ -7,12 +7,12 @@
 
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "events/engine/files.h"
 #include "net/transfer.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/sync_flags.h"
-#include "os/text_file.h"
 #include "store/paused.h"
 
 #define DISKS           "../data/disks"
@@ -60,10 +60,10 @@ static bool copy_text(char *out, size_t size, const char *text, size_t len)
 static bool split_url(struct cold *c)
 {
     struct s3_location *at = &c->location;
-    const char *scheme_end = strstr(c->url, "://");
-    const char *slash = scheme_end == NULL ? NULL : strchr(scheme_end + 3, '/');
+    struct slice host = text_url_authority(c->url);
+    const char *slash = host.ptr + host.len;
 
-    if (slash == NULL || slash[strspn(slash, PATH_CHARACTERS)] != '\0') {
+    if (*slash != '/' || slash[strspn(slash, PATH_CHARACTERS)] != '\0') {
         return false;
     }
     struct slice path = slice_cstr(slash + 1);
@@ -210,7 +210,7 @@ static int configure(const struct cold *c, const struct budget *budget, struct e
 static bool url_was_verified(const struct cold *c)
 {
     struct buf text = {0};
-    bool same = text_file_load("../" COLD_URL_FILE, S3_KEY_MAX, &text, &(struct err){0}) == 0 &&
+    bool same = os_load_file("../" COLD_URL_FILE, S3_KEY_MAX, &text, &(struct err){0}) == 0 &&
                 slice_eq(buf_slice(&text), slice_cstr(c->url));
 
     buf_free(&text);

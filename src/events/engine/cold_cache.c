@@ -13,7 +13,6 @@
 #include "events/engine/files.h"
 #include "net/s3.h"
 #include "os/file.h"
-#include "os/text_file.h"
 
 #define CACHE          "../" COLD_CACHE_DIR
 #define ENTRIES        CACHE "/cold"  /* ClickHouse's: KEY[0..3]/KEY/0_SIZE */
@@ -93,8 +92,8 @@ static bool read_pointer(const char *dir, const char *file, struct object *out)
     char path[OS_PATH_BYTES], *end = NULL;
     struct buf text = {0};
     struct err ignored = {0};
-    bool found = path_join(path, dir, file, &ignored) == 0 &&
-                 text_file_load(path, 4096, &text, &ignored) == 0;
+    bool found =
+        path_join(path, dir, file, &ignored) == 0 && os_load_file(path, 4096, &text, &ignored) == 0;
 
     buf_put_char(&text, '\0');
     found = found && !text.failed && strncmp(text.ptr, "5\n1\t", 4) == 0;

@@ -11,7 +11,6 @@
 #include "base/hash.h"
 #include "base/problem.h"
 #include "os/file.h"
-#include "os/text_file.h"
 
 #define FILE_BYTES_MAX (4u << 20)
 #define GZIP_WINDOW    (15 + 16)
@@ -181,7 +180,7 @@ static void load(void *ctx)
     uint8_t hash[SHA256_LEN];
     int r = path_join(path, l->files->directory, names[l->index], &l->e);
 
-    r = r != 0 ? r : text_file_load(path, FILE_BYTES_MAX, &c->plain, &l->e);
+    r = r != 0 ? r : os_load_file(path, FILE_BYTES_MAX, &c->plain, &l->e);
     if (r == 0 && c->plain.len == 0) {
         r = err_set(&l->e, ERR_IO, "%s is empty", path);
     }

@@ -34,6 +34,7 @@
 #include "os/os.h"
 #include "os/sandbox.h"
 #include "os/sandbox_internal.h"
+#include "os/text_file.h"
 
 static char base[64];   /* /tmp/sandbox-test-... */
 static char inside[80]; /* base/in, which the sandbox names */
@@ -388,6 +389,26 @@ static int tried(const struct sandbox *s, attempt *try)
     return WEXITSTATUS(status);
 }
 
+static int decode_utf16(void)
+{
+    struct buf text = {0};
+    bool decoded = text_file_decode(SLICE("\xff\xfe\xe9\0"), "key", 8, &text, NULL) == 0 &&
+                   slice_eq(buf_slice(&text), SLICE("é"));
+
+    buf_free(&text);
+    return decoded ? 0 : EILSEQ;
+}
+
+/* iconv loads its converter at the first use, which may be a secret that is read while serving. */
+static void test_utf16_is_decoded(void **state)
+{
+    struct sandbox s;
+
+    (void)state;
+    fill(&s);
+    assert_int_equal(tried(&s, decode_utf16), 0);
+}
+
 static void test_what_stays(void **state)
 {
     struct sandbox s;
@@ -706,6 +727,7 @@ int main(void)
     };
     const struct CMUnitTest attempts[] = {
         cmocka_unit_test_setup_teardown(test_what_stays, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_utf16_is_decoded, setup, teardown),
         cmocka_unit_test_setup_teardown(test_files_elsewhere, setup, teardown),
         cmocka_unit_test_setup_teardown(test_the_network, setup, teardown),
         cmocka_unit_test_setup_teardown(test_calls, setup, teardown),

@@ -77,8 +77,6 @@ static void every_format_gives_the_same_text(void **state)
         SLICE("\xef\xbb\xbf" TEXT),
         SLICE("\xff\xfe" UTF16LE),
         SLICE("\xfe\xff" UTF16BE),
-        SLICE(UTF16LE),
-        SLICE(UTF16BE),
     };
     (void)state;
     for (size_t i = 0; i < sizeof files / sizeof *files; i++) {
@@ -103,6 +101,7 @@ static void large_files_cross_chunk_boundaries(void **state)
     struct buf text = {0};
     struct buf gzip = {0};
     (void)state;
+    buf_put_slice(&file, SLICE("\xff\xfe"));
     for (int i = 0; i < 40000; i++) {
         buf_put_slice(&file, SLICE(UTF16LE "x\0"));
         buf_put_slice(&text, SLICE(TEXT "x"));
@@ -116,6 +115,22 @@ static void large_files_cross_chunk_boundaries(void **state)
     buf_free(&gzip);
 }
 
+/* Characters that grow from two bytes to three, after a CR that was held back. */
+static void the_widest_text_fits(void **state)
+{
+    struct buf file = {0};
+    struct buf text = {0};
+    (void)state;
+    buf_put_slice(&file, SLICE("\xff\xfe"));
+    for (int i = 1; i < 100000; i++) {
+        buf_put_slice(&file, i == 32767 ? SLICE("\r\0") : SLICE("\xac\x20"));
+        buf_put_slice(&text, i == 32767 ? SLICE("\r") : SLICE("€"));
+    }
+    expect_text(buf_slice(&file), buf_slice(&text));
+    buf_free(&file);
+    buf_free(&text);
+}
+
 static void errors_name_the_cause(void **state)
 {
     struct buf b = {0};
@@ -127,8 +142,12 @@ static void errors_name_the_cause(void **state)
     }
     b.ptr[b.len - 5] ^= 1;
     expect_error(buf_slice(&b), ERR_INVALID_ENCODING, "damaged");
-    expect_error(SLICE(UTF16LE "x"), ERR_INVALID_ENCODING, "middle of a character");
-    expect_error(SLICE(UTF16LE "\x3d\xd8x\0"), ERR_INVALID_ENCODING, "unpaired surrogate");
+    expect_error(SLICE(UTF16LE), ERR_INVALID_ENCODING, "save it as UTF-8");
+    expect_error(SLICE(UTF16BE), ERR_INVALID_ENCODING, "save it as UTF-8");
+    expect_error(SLICE("\xff\xfe" UTF16LE "x"), ERR_INVALID_ENCODING, "middle of a character");
+    expect_error(SLICE("\xff\xfe\x3d\xd8"), ERR_INVALID_ENCODING, "middle of a character");
+    expect_error(SLICE("\xff\xfe\x3d\xd8x\0"), ERR_INVALID_ENCODING, "unpaired surrogate");
+    expect_error(SLICE("\xff\xfe\0\xdex\0"), ERR_INVALID_ENCODING, "unpaired surrogate");
     expect_error(SLICE("\xff\xfe\0\0x\0\0\0"), ERR_INVALID_ENCODING, "UTF-32");
     expect_error(SLICE("PK\x03\x04"), ERR_INVALID_ENCODING, "zip");
     assert_int_equal(text_file_load("/dev/zero", 100, &b, &e), ERR_BODY_TOO_LARGE);
@@ -142,6 +161,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_format_gives_the_same_text),
         cmocka_unit_test(large_files_cross_chunk_boundaries),
+        cmocka_unit_test(the_widest_text_fits),
         cmocka_unit_test(errors_name_the_cause),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
