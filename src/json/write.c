@@ -7,7 +7,7 @@
 bool utf8_valid(struct slice s, size_t *bad)
 {
     const char *at = s.ptr;
-    const char *end = s.ptr + s.len;
+    const char *end = slice_from(s, s.len).ptr; /* an empty slice may have a null pointer */
     while (at < end) {
         if ((unsigned char)*at < 0x80) {
             const char *plain = scan_plain(at, end);
