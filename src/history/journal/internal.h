@@ -48,10 +48,7 @@ struct generation {
     bool counted; /* [lock] events is known; until then it is 1, or what the manifest says */
     bool cut;     /* [lock] behind bytes there is damage: the checksums do not say what bytes has */
     struct index_postings postings; /* [lock] of its summary */
-    bool outdated;                  /* rebuild.c's: it had a summary without postings */
 };
-
-#define REBUILD_NICE 5
 
 /* What is proven or summarized so far, from the first generation on. */
 struct rebuild {
@@ -215,10 +212,6 @@ int64_t journal_index_read(void *ctx, uint32_t generation, uint64_t at, void *p,
 int journal_index_keys(void *ctx, uint32_t generation, struct index_generation *id,
                        index_key_fn *fn, void *fn_ctx, struct err *e);
 void journal_note_summary(void *ctx, const struct index_summary *s);
-/* Rewrites the outdated summaries with postings, while reads and appends continue. */
-void *journal_renew_summaries(void *journal);
-/* Starts rebuild's thread for that alone, if any summary is outdated. */
-void journal_renew_start(struct journal *j);
 
 /* lookup.c: 1 when the batch's key is committed or staged (*r is then its outcome), 0 when it is
  * new, negative when that cannot be known. */

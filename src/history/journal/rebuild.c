@@ -33,6 +33,7 @@
 #include "os/os.h"
 
 #define REBUILD_AT_ONCE_BYTES (UINT64_C(16) << 20)
+#define REBUILD_NICE          5
 #define REBUILD_ROOM_MS       100
 
 /* ---- one generation ---- */
@@ -184,7 +185,6 @@ static int summary_of(struct journal *j, struct generation *g, struct index_summ
         return 0;
     }
     journal_note_summary(j, sum);
-    g->outdated = sum->postings.blocks == 0 && j->rebuild.keys_known[g->ordinal];
     return 1;
 }
 
@@ -474,13 +474,12 @@ static void *rebuild_thread(void *arg)
     }
     finish(j);
     atomic_store(&j->indexing, false);
-    return journal_renew_summaries(j);
+    return NULL;
 }
 
 int journal_rebuild_start(struct journal *j, struct err *e)
 {
     if (!atomic_load(&j->indexing)) {
-        journal_renew_start(j);
         return 0;
     }
     int r = thread_start(&j->rebuild.thread, "index-rebuild", rebuild_thread, j);

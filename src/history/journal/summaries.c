@@ -15,7 +15,6 @@
 #include "history/journal/index/index_summary.h"
 #include "history/journal/internal.h"
 #include "history/journal/scan.h"
-#include "os/os.h"
 
 static struct generation *generation_at(struct journal *j, uint32_t n)
 {
@@ -109,46 +108,4 @@ void journal_note_summary(void *ctx, const struct index_summary *s)
     g->counted = true;
     mutex_unlock(&j->lock);
     free(crcs);
-}
-
-/* After a failure the old summary stays in use, and the next start tries again. */
-void *journal_renew_summaries(void *journal)
-{
-    struct journal *j = journal;
-    const struct index_options options = {.read = journal_index_read, .ctx = j};
-    int r = 0;
-
-    (void)os_set_nice(REBUILD_NICE);
-    for (uint32_t n = 0; n < j->rebuild.total && r != ERR_NO_SPACE; n++) {
-        const struct generation *g = generation_at(j, n);
-        struct index_summary s = {0};
-        char name[INDEX_NAME_MAX];
-        struct err e = {0};
-
-        if (!g->outdated || atomic_load(&j->rebuild.stop) || atomic_load(&j->poisoned)) {
-            continue;
-        }
-        const struct index_generation expect = {g->first_id, g->last_id, g->bytes};
-        r = index_summary_load(j->layout.index, n, &expect, &s, &e);
-        r = r != 0 ? r : index_summary_write(j->layout.index, &s, &options, &e);
-        if (r == 0) {
-            journal_note_summary(j, &s);
-        } else {
-            index_summary_name(name, n);
-            index_failed("rewrite", name, &e);
-        }
-        index_summary_free(&s);
-    }
-    return NULL;
-}
-
-void journal_renew_start(struct journal *j)
-{
-    struct rebuild *rb = &j->rebuild;
-
-    for (uint32_t n = 0; j->options.threads && !rb->running && n < rb->total; n++) {
-        if (generation_at(j, n)->outdated) {
-            rb->running = thread_start(&rb->thread, "index-renew", journal_renew_summaries, j) == 0;
-        }
-    }
 }

@@ -77,8 +77,7 @@
  *      4   4  offset of the first of those lines
  *   Postings ascend by the upper 16 bits of their hash.
  *
- *   Version 2 has a Bloom filter in place of the postings. Its front is used, and the file is
- *   rewritten in the background. Version 1 had no checksums; it is rebuilt. */
+ *   Versions 1 and 2 had no postings; they are rebuilt. */
 #ifndef JOURNAL_INDEX_FORMAT_H
 #define JOURNAL_INDEX_FORMAT_H
 

@@ -107,7 +107,7 @@ static int index_summary_check_header(const uint8_t *header, uint64_t size, cons
     if (memcmp(header, INDEX_SUM_MAGIC, INDEX_MAGIC_LEN) != 0) {
         return err_set_at(e, ERR_CORRUPT, 0, "%s: not a summary file", name);
     }
-    if (version != INDEX_SUM_VERSION && version != 2) {
+    if (version != INDEX_SUM_VERSION) {
         return err_set_at(e, ERR_CORRUPT, 0, "%s: unknown version", name);
     }
     if (index_get_u32(header + INDEX_SUM_HEADER_CRC_AT) !=
@@ -215,10 +215,8 @@ static int index_summary_decode(struct index_summary *s, const struct index_fron
     s->batches = index_get_u64(p + INDEX_SUM_BATCHES_AT);
     s->bytes = index_get_u64(p + INDEX_SUM_BYTES_AT);
     memcpy(s->head, p + INDEX_SUM_HEAD_AT, SHA256_LEN);
-    if (index_get_u32(p + INDEX_SUM_VERSION_AT) == INDEX_SUM_VERSION) {
-        s->postings = (struct index_postings){f->size, index_get_u32(p + INDEX_SUM_POSTINGS_AT),
-                                              index_get_u32(p + INDEX_SUM_HEADER_CRC_AT)};
-    }
+    s->postings = (struct index_postings){f->size, index_get_u32(p + INDEX_SUM_POSTINGS_AT),
+                                          index_get_u32(p + INDEX_SUM_HEADER_CRC_AT)};
     if (generation != s->generation || uuid_cmp(&s->first_id, &expect->first_id) != 0 ||
         uuid_cmp(&s->last_id, &expect->last_id) != 0 || s->bytes != expect->bytes) {
         return err_set(e, ERR_CORRUPT, "%s: belongs to another generation", name);

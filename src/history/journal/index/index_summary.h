@@ -12,7 +12,7 @@ void index_summary_name(char out[INDEX_NAME_MAX], uint32_t generation);
 int index_summary_copy(struct index_summary *to, const struct index_summary *from) MUST_CHECK;
 
 /* Reads the generation with o->read: fills s->block_crcs and postings (ERR_CORRUPT when
- * it is not s->bytes long), then writes the summary durably. s is a copy or was loaded. ERR_IO,
+ * it is not s->bytes long), then writes the summary durably. s is a copy. ERR_IO,
  * ERR_NO_SPACE, ERR_NO_MEMORY, what o->read answers. Blocks. */
 int index_summary_write(const char *dir, struct index_summary *s, const struct index_options *o,
                         struct err *e) MUST_CHECK;
