@@ -31,7 +31,7 @@ static int open_feed(const char *data, struct sqlite3 **db, struct position *hea
     int r = delivery_reader_begin(data, db, &version, e);
 
     *head = (struct position){0};
-    if (r != 0 || version < 2) {
+    if (r != 0 || *db == NULL) {
         return r;
     }
     return sql_each(*db, "SELECT printf('%s-%012d-99999999', id, last) FROM feed", NULL, copy_head,
@@ -120,17 +120,16 @@ static int read_feed(struct page *page, struct sqlite3 *feed, const struct posit
         number = strtoll(page->after.text + FEED_LEN + 1, &rest, 10);
         member = strtoll(rest + 1, NULL, 10);
     }
-    return sql_each(feed,
-                    "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2
-                    ", printf('%.16s-%012d-%08d', ?1, d.verified_no, m.ordinal)"
-                    " FROM deliveries d INDEXED BY deliveries_verified"
-                    " CROSS JOIN packages p ON p.package_id = d.package_id"
-                    " CROSS JOIN package_members m ON m.package_id = p.package_id"
-                    " CROSS JOIN artifacts a ON a.object_id = m.object_id"
-                    " WHERE d.verified_no >= ?2 AND m.ordinal > iif(d.verified_no = ?2, ?3, 0)"
-                    " ORDER BY d.verified_no, m.ordinal",
-                    SQL_ARGS(SQL_CSTR(head->text), SQL_INT(number), SQL_INT(member)), add_row, page,
-                    e);
+    return sql_each(
+        feed,
+        "SELECT " VIEW_COLUMNS ", printf('%.16s-%012d-%08d', ?1, d.verified_no, m.ordinal)"
+        " FROM deliveries d INDEXED BY deliveries_verified"
+        " CROSS JOIN packages p ON p.package_id = d.package_id"
+        " CROSS JOIN package_members m ON m.package_id = p.package_id"
+        " CROSS JOIN artifacts a ON a.object_id = m.object_id"
+        " WHERE d.verified_no >= ?2 AND m.ordinal > iif(d.verified_no = ?2, ?3, 0)"
+        " ORDER BY d.verified_no, m.ordinal",
+        SQL_ARGS(SQL_CSTR(head->text), SQL_INT(number), SQL_INT(member)), add_row, page, e);
 }
 
 static int read_page(struct page *page, struct err *e)

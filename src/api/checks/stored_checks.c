@@ -14,8 +14,6 @@
 #include "store/queue/delivered.h"
 #include "store/sql.h"
 
-#define FIRST_SCHEMA_WITH_HOLDS 2
-
 enum database { QUEUE, FILES, DATABASES };
 
 static const struct problem_kind files_unreadable = {
@@ -232,7 +230,7 @@ static int open_files(const char *data, struct sqlite3 **db, struct err *e)
     int64_t version = 0;
     int r = delivery_reader_begin(data, db, &version, e);
 
-    if (r != 0 || version < FIRST_SCHEMA_WITH_HOLDS) {
+    if (r != 0 || *db == NULL) {
         sqlite3_close(*db);
         *db = NULL;
     }

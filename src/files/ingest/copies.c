@@ -14,8 +14,7 @@
 #include "os/os.h"
 #include "store/sql.h"
 
-#define FIRST_SCHEMA_WITH_MERGING 3
-#define COPIES_MAX                2
+#define COPIES_MAX 2
 
 static const char waiting_sql[] =
     "SELECT bytes, project, artifacts FROM packaging WHERE artifacts > 0";
@@ -284,7 +283,7 @@ int copies_count(struct copies_counter *counter, struct room_pending *out, struc
     int64_t version = 0;
     int r = delivery_reader_begin(counter->data, &db, &version, e);
 
-    if (r == 0 && version >= FIRST_SCHEMA_WITH_MERGING) {
+    if (r == 0 && db != NULL) {
         r = count_indexed(&c, db, version, e);
     }
     if (r == 0 && (counter->unindexed.incomplete || strcmp(c.index_id, counter->index_id) != 0)) {

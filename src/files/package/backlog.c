@@ -4,8 +4,6 @@
 
 #include "files/package/delivery_reader.h"
 
-#define FIRST_SCHEMA_WITH_MERGING 3
-
 static const char query[] =
     "WITH open(package_id, parked, retrying, late) AS ("
     " SELECT package_id, state = 'blocked', state = 'building' AND build_error <> '', 0"
@@ -29,7 +27,7 @@ int backlog_read(const char *data, const char *project, struct backlog *out, str
     int r = delivery_reader_begin(data, &db, &version, e);
 
     *out = (struct backlog){0};
-    if (r == 0 && version >= FIRST_SCHEMA_WITH_MERGING) {
+    if (r == 0 && db != NULL) {
         r = db_prepare(db, query, &st, e);
     }
     if (st != NULL) {

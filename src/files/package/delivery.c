@@ -102,7 +102,7 @@ int delivery_counts_read(const char *data, struct delivery_counts *out, struct e
         if (r == 0) {
             r = first_error(db, out, e);
         }
-        if (r == 0 && version >= 2) {
+        if (r == 0) {
             r = db_number(db, "SELECT count(*) FROM deliveries WHERE state = 'sent' AND late <> 0",
                           0, &late, e);
         }
@@ -191,17 +191,16 @@ int delivery_activity_put(const char *data, struct buf *b, struct err *e)
     struct sqlite3 *db = NULL;
     int64_t version;
     int r = delivery_reader_begin(data, &db, &version, e);
-    struct sqlite3 *told = version >= 2 ? db : NULL;
 
     if (r == 0) {
-        r = put_rows(told, "running",
+        r = put_rows(db, "running",
                      "SELECT package_id, project, task, sink, identifier, begun_at, bytes,"
                      " size_bytes, bytes_per_s, file, stuck, updated_at FROM running"
                      " ORDER BY begun_at, package_id",
                      put_running, b, e);
     }
     if (r == 0) {
-        r = put_rows(told, "holds",
+        r = put_rows(db, "holds",
                      "SELECT scope, sink, key, until_ms, text FROM holds"
                      " ORDER BY until_ms, scope, sink, key",
                      put_hold, b, e);

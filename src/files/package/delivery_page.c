@@ -34,9 +34,9 @@
     " CROSS JOIN package_members m ON m.package_id = p.package_id AND m.ordinal = 1" \
     " CROSS JOIN artifacts a ON a.object_id = m.object_id"
 /* `by` is the table whose index gives the order. */
-#define ORDERED_SQL(by, from, filter, beyond, direction)                                    \
-    "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2 ", p.created_at FROM " from MEMBERS VIEW_DELIVERY \
-    " WHERE " filter " AND (" by ".created_at, " by ".package_id) " beyond " (?1, ?2)"      \
+#define ORDERED_SQL(by, from, filter, beyond, direction)                                      \
+    "SELECT " VIEW_COLUMNS ", p.created_at FROM " from MEMBERS VIEW_DELIVERY " WHERE " filter \
+    " AND (" by ".created_at, " by ".package_id) " beyond " (?1, ?2)"                         \
     " ORDER BY " by ".created_at " direction ", " by ".package_id " direction
 #define CREATED_SQL(q, ...)                                    \
     ((q)->newest_first ? ORDERED_SQL(__VA_ARGS__, "<", "DESC") \
@@ -45,7 +45,7 @@
     "listing l INDEXED BY " index " CROSS JOIN packages p ON p.package_id = l.package_id"
 #define IN_STATE "l.state = ?4 AND l.sink = ifnull(d.sink, '')"
 #define FEED_SQL                                                                                   \
-    "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2 ", d.verified_no FROM deliveries d"                      \
+    "SELECT " VIEW_COLUMNS ", d.verified_no FROM deliveries d"                                     \
     " INDEXED BY deliveries_verified CROSS JOIN packages p ON p.package_id = d.package_id" MEMBERS \
     " WHERE d.verified_no > ?1 ORDER BY d.verified_no"
 #define MEMBERS_SQL                                                                  \
@@ -306,8 +306,8 @@ int delivery_page_read(const char *data, const struct delivery_query *q,
     if (r == 0 && q->project != NULL) {
         r = deleted_project_cutoff(data, q->project, &rd.cutoff, e);
     }
-    /* Not there, or not brought forward: its owner does that first of all. The cursor stays. */
-    if (r == 0 && version < 2) {
+    /* Not there yet: its owner makes it first of all. The cursor stays. */
+    if (r == 0 && rd.db == NULL) {
         delivery_reader_take(out->next, sizeof out->next, q->after);
     } else if (r == 0) {
         rd.indexed = version >= FIRST_SCHEMA_WITH_LISTING;

@@ -46,7 +46,8 @@ int delivery_reader_begin(const char *data, struct sqlite3 **db, int64_t *versio
         if (r == 0) {
             r = delivery_schema_check(*db, version, e);
         }
-        if (r < 0 || *version == 0) {
+        if (r < 0 || *version < DELIVERY_OLDEST_SCHEMA) {
+            *version = 0;
             sqlite3_close(*db);
             *db = NULL;
         }

@@ -6,6 +6,7 @@
 #include "store/db.h"
 
 #define DELIVERY_SCHEMA         4
+#define DELIVERY_OLDEST_SCHEMA  3          /* that a release has written */
 #define DELIVERY_APPLICATION_ID 1413760069 /* "TDLE" */
 /* A build of at most so many bytes need not wait for the end of a longer one. Part of an index. */
 #define DELIVERY_SMALL_BYTES 268435456

@@ -1,7 +1,7 @@
 /* delivery_sink: where a project's artifacts go, and how, asked from tallyman.sqlite.
  *
- * The process `tallyman deliver` owns nothing there and only looks. A database without the table is
- * of an older server: no project of it takes artifacts. Power failure: nothing is written. */
+ * The process `tallyman deliver` owns nothing there and only looks.
+ * Power failure: nothing is written. */
 #include <stdio.h>
 
 #include "files/package/delivery.h"
@@ -9,29 +9,15 @@
 #include "store/destination/settings.h"
 #include "store/store.h"
 
-/* 0: no table, of version 2; 3 columns: of version 3, everything at its default. */
-static int columns(struct sqlite3 *db, int64_t *count, struct err *e)
-{
-    return db_number(db, "SELECT count(*) FROM pragma_table_info('artifact_projects')", 0, count,
-                     e);
-}
-
 static int look(struct sqlite3 *db, struct slice project, struct artifact_sink *out, struct err *e)
 {
     struct sqlite3_stmt *st = NULL;
     struct err why = {0};
-    int64_t count;
-    int r = columns(db, &count, e);
+    int r = db_prepare(db,
+                       "SELECT a.sink, a.directory, a.settings FROM projects p"
+                       " JOIN artifact_projects a ON a.project = p.id WHERE p.name = ?1",
+                       &st, e);
 
-    if (r < 0 || count == 0) {
-        return r < 0 ? r : ERR_NOT_FOUND;
-    }
-    r = db_prepare(db,
-                   count > 3 ? "SELECT a.sink, a.directory, a.settings FROM projects p"
-                               " JOIN artifact_projects a ON a.project = p.id WHERE p.name = ?1"
-                             : "SELECT a.sink, a.directory, '{}' FROM projects p"
-                               " JOIN artifact_projects a ON a.project = p.id WHERE p.name = ?1",
-                   &st, e);
     if (r == 0) {
         db_bind_text(st, 1, project);
         r = db_step(st, "find a destination", e);

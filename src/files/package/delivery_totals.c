@@ -163,13 +163,13 @@ int delivery_totals_put(const char *data, struct buf *b, struct err *e)
     int64_t version;
     int r = delivery_reader_begin(data, &db, &version, e);
 
-    if (r == 0 && version >= 2) {
+    if (r == 0 && db != NULL) {
         sqlite3_progress_handler(db, STEPS, is_late, &end_ns);
         r = put_sums(db, version, b, e);
         if (r == 0) {
             r = put_projects(db, version, b, e);
         }
-        if (r == 0 && version >= 3) {
+        if (r == 0) {
             r = put_packaging(db, b, e);
         }
     }

@@ -11,14 +11,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "base/ensure.h"
 #include "files/package/delivery_index_internal.h"
 #include "files/package/delivery_plan.h"
 #include "os/os.h"
 
-/* %s: the last line. */
 #define LOOK_SQL                                                                                 \
-    "SELECT " VIEW_COLUMNS "%s FROM package_members m JOIN artifacts a"                          \
+    "SELECT " VIEW_COLUMNS " FROM package_members m JOIN artifacts a"                            \
     " ON a.object_id = m.object_id JOIN packages p ON p.package_id = m.package_id" VIEW_DELIVERY \
     " WHERE m.object_id = ?1 ORDER BY m.package_id, d.sink LIMIT 1"
 /* What waits, with what its project has of it. */
@@ -145,27 +143,19 @@ int delivery_view_take(struct sqlite3_stmt *st, struct delivery_view *out, struc
 struct delivery_look {
     struct sqlite3 *db;           /* NULL: nothing is known */
     struct sqlite3_stmt *st;      /* NULL likewise */
-    struct sqlite3_stmt *waiting; /* NULL likewise, and of an older database */
+    struct sqlite3_stmt *waiting; /* NULL likewise */
 };
 
 int delivery_look_open(const char *data, struct delivery_look **out, struct err *e)
 {
-    char sql[sizeof LOOK_SQL + sizeof VIEW_COLUMNS_2];
     struct delivery_look *l = calloc(1, sizeof *l);
     int64_t version = 0;
     int r = l == NULL ? err_set(e, ERR_NO_MEMORY, "not enough memory to read deliveries")
                       : delivery_reader_begin(data, &l->db, &version, e);
 
     if (r == 0 && l->db != NULL) {
-        int n =
-            snprintf(sql, sizeof sql, LOOK_SQL, version >= 2 ? VIEW_COLUMNS_2 : VIEW_COLUMNS_NONE);
-
-        ensure(n > 0);
-        ensure((size_t)n < sizeof sql);
-        r = db_prepare(l->db, sql, &l->st, e);
-    }
-    if (r == 0 && l->db != NULL && version >= 3) {
-        r = db_prepare(l->db, WAITING_SQL, &l->waiting, e);
+        r = db_prepare(l->db, LOOK_SQL, &l->st, e);
+        r = r != 0 ? r : db_prepare(l->db, WAITING_SQL, &l->waiting, e);
     }
     if (r < 0) {
         delivery_look_close(l);
@@ -249,10 +239,10 @@ int delivery_look_at(struct delivery_look *l, struct slice object_id, struct del
     r = db_step(l->st, "read a delivery", e);
     if (r > 0) {
         r = delivery_view_take(l->st, out, e);
-        if (r == 0 && l->waiting != NULL && out->state == DELIVERY_PENDING) {
+        if (r == 0 && out->state == DELIVERY_PENDING) {
             r = look_at_hold(l, out, e);
         }
-    } else if (r == 0 && l->waiting != NULL) {
+    } else if (r == 0) {
         r = look_at_waiting(l, object_id, out, e);
     }
     sqlite3_reset(l->st);

@@ -5,16 +5,14 @@
 #include "files/package/delivery.h"
 #include "files/package/delivery_reader.h"
 
-/* The last line: what only a newer schema has. */
 #define VIEW_COLUMNS                                                                       \
     "p.package_id, p.state, p.plan, p.build_attempts, p.next_build_ms, p.build_error,"     \
     " p.way_out, d.sink, d.state, d.attempts, d.next_attempt_ms, d.last_error, d.way_out," \
     " ifnull(d.sent_at, 0), ifnull(d.verified_at, 0), a.project, a.filename, a.object_id," \
     " a.checksum, a.size_bytes, a.accepted_at, p.created_at, p.updated_at,"                \
     " ifnull(p.sealed_at, 0), ifnull(d.updated_at, 0), p.packager, p.member_count,"        \
-    " p.size_bytes, m.offset_bytes,"
-#define VIEW_COLUMNS_2    " p.purge_ms, ifnull(p.purged_at, 0), p.purge_error, ifnull(d.late, 0)"
-#define VIEW_COLUMNS_NONE " 0, 0, '', 0"
+    " p.size_bytes, m.offset_bytes, p.purge_ms, ifnull(p.purged_at, 0), p.purge_error,"    \
+    " ifnull(d.late, 0)"
 /* p, m and a are there. */
 #define VIEW_DELIVERY " LEFT JOIN deliveries d ON d.package_id = p.package_id"
 enum view_column {

@@ -244,7 +244,8 @@ static int check(struct verify_run *v)
 {
     struct artifact_run *a = v->check_ctx;
     bool known;
-    int r = verify_head(v, DELIVERY_APPLICATION_ID, DELIVERY_SCHEMA, &known);
+    int r =
+        verify_head(v, DELIVERY_APPLICATION_ID, DELIVERY_OLDEST_SCHEMA, DELIVERY_SCHEMA, &known);
     if (r != 0 || !known) {
         return r;
     }

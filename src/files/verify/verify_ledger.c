@@ -123,7 +123,7 @@ static int check_database(struct verify_run *v)
     struct index_check c = {.run = v, .ledger = {a->data, v->db}};
     int64_t archived = 0;
     bool known;
-    int r = verify_head(v, LEDGER_APPLICATION_ID, LEDGER_SCHEMA, &known);
+    int r = verify_head(v, LEDGER_APPLICATION_ID, 1, LEDGER_SCHEMA, &known);
 
     if (r != 0 || !known) {
         return r;

@@ -171,7 +171,7 @@ static int number(struct verify_run *v, const char *sql, int64_t *out)
     return r;
 }
 
-int verify_head(struct verify_run *v, int application, int newest, bool *known)
+int verify_head(struct verify_run *v, int application, int oldest, int newest, bool *known)
 {
     int64_t tables;
     int64_t theirs;
@@ -187,9 +187,9 @@ int verify_head(struct verify_run *v, int application, int newest, bool *known)
         v->result->absent = true;
     } else if (tables == 0 || theirs != application) {
         verify_tell(v, VERIFY_KIND_SCHEMA, "%s is another program's database", v->name);
-    } else if (v->version < 1 || v->version > newest) {
-        verify_tell(v, VERIFY_KIND_SCHEMA, "schema version %lld; this program supports 1 to %d",
-                    (long long)v->version, newest);
+    } else if (v->version < oldest || v->version > newest) {
+        verify_tell(v, VERIFY_KIND_SCHEMA, "schema version %lld; this program supports %d to %d",
+                    (long long)v->version, oldest, newest);
     } else {
         *known = true;
     }
@@ -336,6 +336,8 @@ int verify_integrity(struct verify_run *v)
 
 /* ---- one run ---- */
 
+#define OLDEST_SCHEMA 4 /* that a release has written */
+
 static int make_schema(struct sqlite3 *db, struct err *e)
 {
     int64_t version;
@@ -347,7 +349,7 @@ static int make_schema(struct sqlite3 *db, struct err *e)
 static int check_all(struct verify_run *v)
 {
     bool known;
-    int r = verify_head(v, SCHEMA_APPLICATION_ID, SCHEMA_VERSION, &known);
+    int r = verify_head(v, SCHEMA_APPLICATION_ID, OLDEST_SCHEMA, SCHEMA_VERSION, &known);
     if (r != 0 || !known) {
         return r;
     }

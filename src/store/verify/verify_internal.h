@@ -104,8 +104,9 @@ int verify_open_read_only(const char *path, const char *name, struct sqlite3 **o
 /* What a failed call of such a connection means: VERIFY_AGAIN or an ERR_ code. */
 int verify_unreadable(struct sqlite3 *db, const char *what, struct err *e) MUST_CHECK;
 /* The first look at a database: an empty one is absent; another program's, or one of a version that
- * is not from 1 to newest, is told. *known: there is more to check. */
-int verify_head(struct verify_run *v, int application, int newest, bool *known) MUST_CHECK;
+ * is not from oldest to newest, is told. *known: there is more to check. */
+int verify_head(struct verify_run *v, int application, int oldest, int newest,
+                bool *known) MUST_CHECK;
 /* Tells how the schema differs from what make leaves in an empty database. */
 int verify_schema(struct verify_run *v, int (*make)(struct sqlite3 *db, struct err *e)) MUST_CHECK;
 /* SQLite's own integrity check. */

@@ -57,12 +57,7 @@ struct walk {
     " c.project = e.project AND c.uuid = e.uuid)"
 #define FROM_EVENTS " FROM events e WHERE e.id > ?1 ORDER BY e.id LIMIT ?3"
 
-#define EVENTS_1                                                 \
-    "SELECT e.id, 1, " NO_PROJECT("e", EVENT) ", " BAD_UUID(     \
-        "e", EVENT) ","                                          \
-                    " CASE WHEN NOT " IN_RECEIPTS " THEN " EVENT \
-                    " || ': no receipt has its id' END" FROM_EVENTS
-#define EVENTS_2                                                                                   \
+#define EVENTS                                                                                     \
     "SELECT e.id, 1, " NO_PROJECT("e", EVENT) ", " BAD_UUID(                                       \
         "e",                                                                                       \
         EVENT) ","                                                                                 \
@@ -180,14 +175,6 @@ struct walk {
                                  "LIMIT ?3"
 
 #define DESTINATION "'artifact destination of project ' || a.project"
-#define DESTINATIONS                                                                 \
-    "SELECT a.project, 0, " NO_PROJECT(                                              \
-        "a", DESTINATION) ", CASE WHEN a.sink <> 'directory' THEN " DESTINATION      \
-                          " || ': no such sink'"                                     \
-                          " WHEN substr(a.directory, 1, 1) <> '/' THEN " DESTINATION \
-                          " || ': its directory is not an absolute path' END FROM "  \
-                          "artifact_projects a WHERE a.project > ?1 ORDER BY a.project LIMIT ?3"
-
 #define HOW_DELIVERED                                                                          \
     "SELECT a.project, 0, " NO_PROJECT(                                                        \
         "a",                                                                                   \
@@ -223,12 +210,11 @@ struct walk {
 #define K(kind) VERIFY_KIND_##kind
 
 static const struct walk walks[] = {
-    {"events", 1, 1, 1, EVENTS_1, {K(PROJECT), K(IDENTITY), K(RECEIPT)}, 3},
     {"events",
      2,
      INT32_MAX,
      1,
-     EVENTS_2,
+     EVENTS,
      {K(PROJECT), K(IDENTITY), K(RECEIPT), K(NEXT_ID), K(READY)},
      5},
     CHECKSUM_WALKS("events", "event"),
@@ -286,7 +272,6 @@ static const struct walk walks[] = {
     {"projects", 1, INT32_MAX, 1, PROJECTS, {K(PROJECT)}, 0},
     {"keys", 1, INT32_MAX, 1, KEYS, {K(PROJECT), K(KEY)}, 2},
     {"project_deletions", 6, INT32_MAX, 1, DELETIONS, {K(PROJECT)}, 1},
-    {"artifact_projects", 3, 3, 1, DESTINATIONS, {K(PROJECT), K(DESTINATION)}, 2},
     {"artifact_projects", 4, INT32_MAX, 1, HOW_DELIVERED, {K(PROJECT), K(DESTINATION)}, 2},
 };
 
@@ -483,11 +468,11 @@ int verify_rows(struct verify_run *v)
         return store_err(v->e, v->db, "add a function");
     }
     int r = verify_number(v, "SELECT value FROM meta WHERE name = 'next_event_id'", &next);
-    v->derived = v->version >= 2 && next != 0;
+    v->derived = next != 0;
     for (size_t i = 0; r == 0 && i < sizeof walks / sizeof *walks; i++) {
         if (v->version >= walks[i].since && v->version <= walks[i].until) {
             r = walk(v, &walks[i]);
         }
     }
-    return r == 0 && v->version >= 2 ? check_twins(v) : r;
+    return r == 0 ? check_twins(v) : r;
 }

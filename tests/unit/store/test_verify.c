@@ -196,8 +196,8 @@ static const struct {
     {"DROP TRIGGER events_added", "schema: trigger events_added is missing or different"},
     {"DROP INDEX keys_project", "schema: index keys_project is missing or different"},
     {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
-    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 33"},
-    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 33"},
+    {"PRAGMA user_version=999", "schema version 999; this program supports 4 to 33"},
+    {"PRAGMA user_version=3", "schema version 3; this program supports 4 to 33"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 
@@ -241,46 +241,6 @@ static void too_many_to_tell(void **state)
     assert_int_equal(f->result.violations, 7000); /* more than one slice */
     assert_int_equal(f->lines, 101);
     assert_non_null(strstr(f->told, "6900 more of these: differences of delivery_ready\n"));
-}
-
-static void a_version_before(void **state)
-{
-    struct fixture *f = *state;
-    struct sqlite3 *db = fixture_db(f);
-    fixture_sql(db, "INSERT INTO receipts SELECT project, uuid, event_id FROM receipts_recent;"
-                    "DROP TRIGGER events_added;"
-                    "DROP TRIGGER quarantine_added; DROP TRIGGER quarantine_removed;"
-                    "DROP TABLE receipts_recent; DROP TABLE delivery_ready;"
-                    "DROP TABLE project_counters; DROP TABLE artifact_projects; DELETE FROM meta;"
-                    "PRAGMA user_version=1");
-    fixture_close(db);
-    fixture_verified(f);
-    fixture_same_lines(f->told, "");
-    assert_int_equal(f->result.events, 4);
-    assert_int_equal(f->result.receipts, 6);
-    db = fixture_db(f);
-    fixture_sql(db, "DELETE FROM receipts WHERE event_id = 6");
-    fixture_close(db);
-    fixture_verified(f);
-    fixture_same_lines(f->told, "event 6: no receipt has its id");
-}
-
-static void destinations_of_version_3(void **state)
-{
-    struct fixture *f = *state;
-    struct sqlite3 *db = fixture_db(f);
-    fixture_sql(db, "DROP TABLE artifact_projects;"
-                    "CREATE TABLE artifact_projects(project INTEGER PRIMARY KEY, sink TEXT NOT"
-                    " NULL, directory TEXT NOT NULL) STRICT; PRAGMA user_version=3;"
-                    "INSERT INTO artifact_projects VALUES(1, 'directory', '/x')");
-    fixture_close(db);
-    fixture_verified(f);
-    fixture_same_lines(f->told, "");
-    db = fixture_db(f);
-    fixture_sql(db, "UPDATE artifact_projects SET sink = 'odd'");
-    fixture_close(db);
-    fixture_verified(f);
-    fixture_same_lines(f->told, "artifact destination of project 1: no such sink");
 }
 
 /* Brought forward, but the power went before what is derived was filled. */
@@ -577,8 +537,6 @@ int main(void)
         T(each_invariant),
         T(an_event_without_project),
         T(too_many_to_tell),
-        T(a_version_before),
-        T(destinations_of_version_3),
         T(not_yet_filled),
         T(not_a_database),
         T(cut_short),
