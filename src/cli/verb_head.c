@@ -15,7 +15,7 @@
 #define VERB "head"
 
 struct wanted {
-    bool json, public_key, vkey, checkpoint, epoch;
+    bool json, public_key, vkey, checkpoint;
     const char *since;
 };
 
@@ -129,7 +129,6 @@ int verb_head(int argc, char **argv)
                       "print the signed checkpoint of the history's Merkle tree"),
         OPTION_TEXT("since", &w.since, "OLD",
                     "add a proof that it extends the checkpoint in OLD, or exit with 3"),
-        OPTION_SWITCH("epoch", &w.epoch, "also sign the epoch, which a restore or loss changes"),
         CLIENT_OPTIONS(target),
         OPTION_SWITCH("json", &w.json,
                       "print the signed object, to be kept elsewhere for `verify --head`"),
@@ -149,8 +148,7 @@ int verb_head(int argc, char **argv)
         output_error(VERB, "choose one of --json, --public-key, --vkey and --checkpoint [--since]");
         return EXIT_USAGE;
     }
-    const struct client_request req = {
-        .path = "/v1/head", .query = w.epoch ? "epoch=true" : NULL, .repeatable = true};
+    const struct client_request req = {.path = "/v1/head", .repeatable = true};
     struct client_answer answer = {0};
     if (api_call(&target, &req, &answer, &code)) {
         code = show(&target, &answer, &w);

@@ -17,7 +17,6 @@ struct head {
     struct buf text;
     struct err e;
     int code;
-    bool with_epoch; /* only on request, since the verifier of 0.2.0 refuses unknown fields */
 };
 
 /* Poisoned is asked for second: a rebuild that fails says so before it ends. */
@@ -74,8 +73,8 @@ static void head_work(void *ctx)
 
     hd->code = history_signable(hd->h, &f, epoch, &hd->e);
     if (hd->code == 0) {
-        hd->code = signed_head_make(&f, hd->with_epoch ? epoch : "", os_clock_real_ms(),
-                                    hd->h->options.head_key, &hd->text, &hd->e);
+        hd->code = signed_head_make(&f, epoch, os_clock_real_ms(), hd->h->options.head_key,
+                                    &hd->text, &hd->e);
     }
 }
 
@@ -111,9 +110,8 @@ void history_head_request(void *ctx, struct http_request *req)
 {
     struct history *h = ctx;
     struct head *hd;
-    bool with_epoch = slice_eq(http_query(req), SLICE("epoch=true"));
 
-    if (http_query(req).len > 0 && !with_epoch) {
+    if (http_query(req).len > 0) {
         struct err e = {0};
         (void)history_unknown_parameter(http_query(req), &e);
         history_answer_err(req, &e);
@@ -132,6 +130,5 @@ void history_head_request(void *ctx, struct http_request *req)
     }
     h->replays++;
     hd->h = h;
-    hd->with_epoch = with_epoch;
     history_start_read(h, &(struct read){req, head_work, head_done, head_refuse, hd});
 }
