@@ -108,22 +108,17 @@ static void print_rates(struct slice body)
     }
 }
 
-static bool print_all;
 static const char *format = "table", *table;
-static const struct arg_option traffic_options[] = {
-    {"all", ARG_SWITCH, &print_all,
-     .help = "Also in a pipe, print the rates and the lists after events"},
+static const struct arg_option format_options[] = {
     {"format", ARG_TEXT, &format, .value = "FORMAT", .help = "table, json, csv or spreadsheet"},
     {"table", ARG_TEXT, &table, .value = "NAME",
      .help = "The table to print as CSV, such as totals or pages; the default is current for "
              "traffic, points for a trend, steps for a funnel and cohorts for retention"},
     {0}};
-#define FORMAT_OPTIONS (traffic_options + 1)
 
-/* Scripts may rely on the lines of a pipe, which end with the events unless lists were named. */
-static bool print_traffic(struct slice body, bool names_lists, struct buf *cut_lists)
+static bool print_traffic(struct slice body, struct buf *cut_lists)
 {
-    bool ok = true, all = print_all || output_is_terminal(1);
+    bool ok = true;
 
     for (const struct field *f = operation_find("get-traffic")->output; ok && f->members != NULL;
          f++) {
@@ -138,11 +133,8 @@ static bool print_traffic(struct slice body, bool names_lists, struct buf *cut_l
             ok = print_list(f->members, value, f->name);
             report_note_cut_list(cut_lists, body, f->name);
         }
-        if (all && strcmp(f->name, "previous") == 0) {
+        if (strcmp(f->name, "previous") == 0) {
             print_rates(body);
-        }
-        if (!all && !names_lists && strcmp(f->name, "events") == 0) {
-            break;
         }
     }
     return ok;
@@ -173,7 +165,6 @@ static int print_report(struct command *c, struct slice body, bool as_csv)
         (void)snprintf(id, sizeof id, "get-%.*s", (int)kind.len, kind.ptr);
         report = operation_find(id);
         body = api_text(body, "result");
-        print_all = true;
     }
     if (report == NULL || !command_matches(report, "analyze", NULL)) {
         ok = false;
@@ -184,7 +175,7 @@ static int print_report(struct command *c, struct slice body, bool as_csv)
     } else if (has_number(body, "persons_total")) {
         ok = command_print_table(first_table(report, body)->members, api_text(body, "persons"));
     } else if (strcmp(report->id, "get-traffic") == 0) {
-        ok = print_traffic(body, c->op == report && command_has(c, "lists"), &cut_lists);
+        ok = print_traffic(body, &cut_lists);
     } else {
         ok = print_analysis(report, body);
     }
@@ -254,10 +245,10 @@ static bool print_saved_sql(struct slice body)
 }
 
 const struct command_style analyze_styles[] = {
-    {"get-traffic", .run = run_report, .options = traffic_options},
-    {"get-trend", .run = run_report, .options = FORMAT_OPTIONS},
-    {"get-funnel", .run = run_report, .options = FORMAT_OPTIONS},
-    {"get-retention", .run = run_report, .options = FORMAT_OPTIONS},
-    {"run-saved-report", .run = run_report, .options = FORMAT_OPTIONS},
+    {"get-traffic", .run = run_report, .options = format_options},
+    {"get-trend", .run = run_report, .options = format_options},
+    {"get-funnel", .run = run_report, .options = format_options},
+    {"get-retention", .run = run_report, .options = format_options},
+    {"run-saved-report", .run = run_report, .options = format_options},
     {"get-saved-query", .print = print_saved_sql},
     {0}};

@@ -37,7 +37,7 @@ struct replay {
     struct event_filter filter;
     const char *after;
     uint64_t limit, last, size;
-    bool has_limit, has_last, all, proof;
+    bool has_limit, has_last, proof;
     struct client_target target;
     struct client *client;
     struct progress progress;
@@ -348,10 +348,8 @@ static bool check_options(struct replay *p)
         wrong = "--after: must be the id of an event";
     } else if (p->filter.before != NULL && !uuid7_parse(slice_cstr(p->filter.before), &unused)) {
         wrong = "--before: must be the id of an event";
-    } else if (p->has_limit && p->all) {
-        wrong = "--limit and --all cannot be combined";
-    } else if (p->has_last && (p->has_limit || p->all || p->after != NULL)) {
-        wrong = "--last cannot be combined with --limit, --all or --after";
+    } else if (p->has_last && (p->has_limit || p->after != NULL)) {
+        wrong = "--last cannot be combined with --limit or --after";
     } else if (p->size > 0 && !p->proof) {
         wrong = "--size goes with --proof";
     } else if (p->proof && event_filter_with_gaps(&p->filter) != NULL) {
@@ -410,7 +408,6 @@ int verb_replay(int argc, char **argv)
                    .given = &p.has_limit),
         OPTION_U64("last", &p.last, "N", 1, UINT64_MAX, "the last N events, oldest first",
                    .given = &p.has_last),
-        OPTION_SWITCH("all", &p.all, "to the end of the journal (default)"),
         OPTION_SWITCH("proof", &p.proof,
                       "add proofs that no event is missing or changed, for `tallyman check`"),
         OPTION_U64("size", &p.size, "N", 1, INT64_MAX,
