@@ -131,8 +131,6 @@ static void respond(void *ctx, struct http_request *req)
     struct buf text = {0};
 
     checks_server(ctx);
-    metric_set(METRIC_JOURNAL_CLOCK_AHEAD_SECONDS,
-               metric_get(METRIC_JOURNAL_CLOCK_AHEAD_MS) / 1000);
     metrics_text(&text);
     put_problems(&text);
     if (text.failed) {

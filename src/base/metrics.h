@@ -80,8 +80,6 @@
       "1 while writes are refused for lack of disk space.")                                        \
     X(JOURNAL_CLOCK_AHEAD_SECONDS, "tallyman_journal_clock_ahead_seconds", "gauge",                \
       "Whole seconds by which the last event id was ahead of the clock at the last commit.")       \
-    X(JOURNAL_CLOCK_AHEAD_MS, "tallyman_journal_clock_ahead_ms", "gauge",                          \
-      "How far the last event id's time is ahead of the clock.")                                   \
     X(CLUSTER_ACTIVE, "tallyman_cluster_active", "gauge",                                          \
       "1 while this node is the active one of an instance in PostgreSQL.")                         \
     X(CLUSTER_LAG, "tallyman_cluster_lag_events", "gauge",                                         \

@@ -82,7 +82,9 @@ static int begin_group(struct journal *j, struct err *e)
         problem_clear(&clock_behind, "");
     }
     j->clock_warned = ahead;
-    metric_set(METRIC_JOURNAL_CLOCK_AHEAD_MS, last > now ? last - now : 0);
+    uint64_t ahead_ms = last > now ? last - now : 0;
+    atomic_store(&j->clock_ahead_ms, ahead_ms);
+    metric_set(METRIC_JOURNAL_CLOCK_AHEAD_SECONDS, ahead_ms / 1000);
     timefmt_ms(j->group_observed_at, j->group_ms);
     memcpy(j->group_head, j->frontier.head, SHA256_LEN);
     return 0;

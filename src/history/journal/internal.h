@@ -112,7 +112,8 @@ struct journal {
     uint16_t tag;
     uint64_t last_group, last_ms;
     bool clock_warned;
-    enum origin origin; /* behind the first origin_generations generations */
+    _Atomic uint64_t clock_ahead_ms; /* of the last commit; any thread may read it */
+    enum origin origin;              /* behind the first origin_generations generations */
     uint32_t origin_generations;
 
     /* the staged group */

@@ -273,7 +273,7 @@ void journal_get_status(struct journal *j, struct journal_status *out)
     memcpy(out->cause, j->cause[0] != '\0' ? j->cause : j->read_damage, sizeof out->cause);
     mutex_unlock(&j->lock);
     out->index_full = index_full(j->index);
-    out->clock_ahead_ms = metric_get(METRIC_JOURNAL_CLOCK_AHEAD_MS);
+    out->clock_ahead_ms = atomic_load(&j->clock_ahead_ms);
 }
 
 void journal_refresh_metrics(struct journal *j)
