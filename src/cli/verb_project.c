@@ -21,11 +21,9 @@ static const struct arg_option options[] = {
     {0}};
 
 static uint64_t wait_s = DELETE_WAIT_S;
-static bool must_finish;
 static const struct arg_option delete_options[] = {
     OPTION_SECONDS("wait", &wait_s, "SECONDS", 0, UINT32_MAX,
-                   "Wait this long, and exit with 1 if the deletion is still pending",
-                   .given = &must_finish),
+                   "Wait this long, and exit with 1 if the deletion is still pending"),
     {0}};
 
 static void print_capture_settings(struct slice project, int width)
@@ -297,7 +295,7 @@ static int report_pending(struct command *c, const struct client_answer *respons
     if (!c->json) {
         output_printf("project %s: deletion pending\n", *command_value(c, "id"));
     }
-    int code = command_print(c, buf_slice(&response->body));
+    (void)command_print(c, buf_slice(&response->body));
     if (needs_review(response)) {
         return command_fail(c, EXIT_FAILED,
                             "the project is hidden, but its clean-up waits for review");
@@ -308,7 +306,7 @@ static int report_pending(struct command *c, const struct client_answer *respons
         "yet. The server %s. To wait for the end, repeat the command with --wait SECONDS; until "
         "then, `tallyman status --all` lists it under queue.project_deletions",
         failing ? "retries until the cause in last_error is gone" : "continues with it");
-    return must_finish ? EXIT_FAILED : code;
+    return EXIT_FAILED;
 }
 
 /* Waits for the clean-up, which continues on the server in any case. */
@@ -346,8 +344,7 @@ const struct command_style project_styles[] = {
              "An empty value restores the default.\n"},
     {"delete-project", .options = delete_options, .run = run_delete, .explain = explain_delete,
      .help = "The project is hidden at once, and the server deletes its data in the background.\n"
-             "Without --wait, the command waits ten seconds and exits with 0 even if that is "
-             "pending.\n"},
+             "Exit code 0 means that the data is gone.\n"},
     {"list-projects", .print = list_table, .ignores_other_options = true},
     {"get-project", .print = show_one, .ignores_other_options = true},
     {0}};

@@ -387,7 +387,6 @@ static const struct field pipeline[] = {
     FIELD(OBJECT, "replay", "Webhook: after and through of a running replay", .optional = true),
     FIELD(TEXT, "secret", "Webhook: the signing secret, shown only at creation", .optional = true),
     FIELD(TEXTS, "sources", "Webhook: the history sources that it is limited to", .optional = true),
-    FIELD(TEXT, "warning", "Webhook: present if a new name can match no stream", .optional = true),
     {0}};
 
 #define CHANGEABLE_FIELDS                                                                   \

@@ -42,7 +42,7 @@ operation_fn webhook_check_sources;
 int webhook_choose_sources(struct call *call, struct slice *out, struct err *e) MUST_CHECK;
 /* Appends a new webhook's limit to call->scratch, or with NULL any stored one. */
 void webhook_put_sources(struct call *call, const char *new_sources);
-/* Checks the input `names` against the row's sources, and may add a warning to the response. */
+/* Checks the input `names` against the row's sources. */
 operation_fn webhook_check_names;
 /* Makes call->scratch, a JSON object, the row's settings. */
 operation_fn pipeline_call_keep_settings;

@@ -1,6 +1,4 @@
 /* Which sources and streams of the history a webhook may send. */
-#include <stdio.h>
-
 #include "api/operations/pipelines.h"
 #include "api/operations/sources_input.h"
 #include "base/text.h"
@@ -84,30 +82,25 @@ static bool is_hidden_system_stream(struct slice limit, struct slice name)
     return !sources_show(limit, system, name);
 }
 
-/* Returns false if the name can match. */
-static bool warn_of_name(struct call *call, struct slice limit, struct slice name)
+static int check_stream_of_name(struct slice limit, struct slice name, struct err *e)
 {
-    char text[NAME_SHOWN_BYTES + 256];
     struct slice shown = text_shorten(name, NAME_SHOWN_BYTES);
 
     if (!can_name_a_stream(name)) {
-        (void)snprintf(
-            text, sizeof text,
-            "no stream can have the name \"%.*s\", so it matches nothing. A name is an "
-            "exact STREAM or SOURCE/STREAM of a-z, 0-9, _, . and -. To send whole sources, "
-            "create a webhook with sources (--sources)",
-            (int)shown.len, shown.ptr);
-    } else if (is_hidden_system_stream(limit, name)) {
-        (void)snprintf(text, sizeof text,
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "no stream can have the name \"%.*s\". A name is an exact STREAM or "
+                       "SOURCE/STREAM of a-z, 0-9, _, . and -. To send whole sources, create a "
+                       "webhook with sources (--sources)",
+                       (int)shown.len, shown.ptr);
+    }
+    if (is_hidden_system_stream(limit, name)) {
+        return err_set(e, ERR_INVALID_REQUEST,
                        "the name \"%.*s\" matches nothing, because a webhook with sources gets "
                        "only " ERASURE_STREAM " from the source " LIFECYCLE_SYSTEM
                        ". To send that stream, create a webhook without sources (--sources)",
                        (int)shown.len, shown.ptr);
-    } else {
-        return false;
     }
-    jw_cstr(call->out, "warning", text);
-    return true;
+    return 0;
 }
 
 static int check_source_of_name(struct slice limit, struct slice name, struct err *e)
@@ -123,20 +116,19 @@ static int check_source_of_name(struct slice limit, struct slice name, struct er
                    (int)source.len, source.ptr);
 }
 
-/* A name with another source would silently match nothing. So would one that no stream can have,
- * or a hidden system stream, but for compatibility the first of those only gets a warning. */
+/* Refuses a name that would silently match nothing. */
 int webhook_check_names(struct call *call, struct err *e)
 {
     const struct pipeline *p = &((struct pipeline_call *)call->state)->row;
     struct json_iter it = json_iter_array(call_input(call, "names")->text);
-    bool may_warn = source_find(p->source) == &history_source;
+    bool is_history = source_find(p->source) == &history_source;
     struct slice limit;
     int r = history_source_limit(p, call->arena, &limit, e);
 
     for (struct slice name; r == 0 && json_next_element(&it, &name);) {
         r = call_unescape(call, name, &name, e);
-        if (r == 0 && may_warn && warn_of_name(call, limit, name)) {
-            may_warn = false;
+        if (r == 0 && is_history) {
+            r = check_stream_of_name(limit, name, e);
         }
         if (r == 0 && text_has(name, "/")) {
             r = check_source_of_name(limit, name, e);

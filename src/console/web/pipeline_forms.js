@@ -6,7 +6,6 @@ import {
   codeBlock,
   field,
   filled,
-  notice,
   textField,
 } from './components.js';
 import { ask, showDetails } from './dialog.js';
@@ -55,7 +54,7 @@ export function createWebhook(path) {
   /** @param {FormData} data */
   async function action(data) {
     const { sources, names, headers, batch_max: batchMax = '1', ...rest } = filled(data);
-    const { secret, warning } = await post(path, {
+    const { secret } = await post(path, {
       ...rest,
       sources: sourcesField.hidden ? undefined : sources?.split(/[\s,]+/).filter(Boolean),
       names: lines(names),
@@ -63,7 +62,6 @@ export function createWebhook(path) {
       batch_max: Number(batchMax),
     });
     showDetails('Webhook created', [
-      warning && notice(`Warning: ${warning}.`),
       h(
         'p',
         {},

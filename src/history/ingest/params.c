@@ -275,6 +275,9 @@ int history_params_read(const struct history *h, struct http_request *req, struc
         return bad(e, "occurred_since and occurred_until cannot be combined with follow");
     }
     /* Swapped bounds would look like a period in which nothing happened. */
+    if (p->filter.has_until && p->filter.until_ms < p->filter.since_ms) {
+        return bad(e, "since is later than until");
+    }
     if (p->filter.has_occurred_since && p->filter.has_occurred_until &&
         instant_is_before(p->filter.occurred_until, p->filter.occurred_since)) {
         return bad(e, "occurred_since is later than occurred_until");
