@@ -228,13 +228,8 @@ static int run_check(const struct check *c, struct sqlite3 *db, const char *proj
 static int open_files(const char *data, struct sqlite3 **db, struct err *e)
 {
     int64_t version = 0;
-    int r = delivery_reader_begin(data, db, &version, e);
 
-    if (r != 0 || *db == NULL) {
-        sqlite3_close(*db);
-        *db = NULL;
-    }
-    return r;
+    return delivery_reader_begin(data, db, &version, e);
 }
 
 static void raise_found(void *ctx, const struct problem *p)

@@ -14,7 +14,7 @@ from capture_kit import Door
 from conftest import batch, free_port, tallyman, verify
 from contract import Contract
 from deleted_files import Files
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -255,7 +255,7 @@ def test_grants_survive_a_restore_but_not_their_project(api, make_server, workdi
     api.server.cli("restore", str(workdir / "backup"), check=0)
     api.server.start()
     wait_for(lambda: api.get(token).status == 200, "the restored grant")
-    api.server.cli("project", "delete", "shop", "--yes", check=0)
+    api.server.cli("project", "delete", "shop", "--yes", "--wait", str(HANG_SECONDS), check=0)
     assert api.get(token).status == 403
     assert [grant["id"] for grant in api.call("GET", "/api/v1/grants").json["grants"]] == [kept]
 

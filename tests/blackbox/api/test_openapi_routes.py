@@ -76,7 +76,7 @@ def test_every_route_matches_its_description(server, workdir):
     assert call("read-streams", 200, source="test", through=first, after="a/a", limit=1).json["streams"]
     call("retire-source", 200, {"source": "test", "v": 1})
     call("append-events", 409, batch("d"))
-    call("read-head", 200, epoch=True)
+    call("read-head", 200)
     call("read-checkpoint", 200, size=1)
     for accept in "text/plain", "application/json":
         call("read-inclusion-proof", 200, accept=accept, event_id=first)

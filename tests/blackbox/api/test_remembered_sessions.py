@@ -8,7 +8,7 @@ from capture_kit import Door
 from conftest import tallyman
 from mutation_client import edit_database
 from test_console import SESSION, headers_of, new_code, sign_in
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from wrong_clock import restart_with_clock
 
 pytestmark = pytest.mark.no_engine
@@ -92,7 +92,7 @@ def test_revoking_the_key_or_deleting_the_project_ends_it(server):
     assert statuses(server, revoked, other) == [401, 200]
     crash(server)
     assert statuses(server, revoked, other) == [401, 200]
-    server.cli("project", "delete", "shop", "--yes", check=0)
+    server.cli("project", "delete", "shop", "--yes", "--wait", str(HANG_SECONDS), check=0)
     assert statuses(server, other) == [401]
     wait_for(lambda: stored(server) == 0)
 

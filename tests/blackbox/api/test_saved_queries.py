@@ -6,7 +6,7 @@ from urllib.parse import quote
 import pytest
 from conftest import tallyman
 from mutation_client import Client, edit_database
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 NAME, SQL = "Sales / \"Q1\" & <b>é", "SELECT '\\' AS x\n-- a comment\n"
@@ -58,7 +58,7 @@ def test_a_backup_has_them_and_the_exclusions_and_deleting_the_project_removes_b
     assert client.request("PATCH", project, {"exclude": rules, "timezone": "Asia/Tokyo"}).status == 200
     server.cli("project", "set", client.name, "--page-groups", '["/orders/:id"]', check=0)
     server.cli("backup", str(workdir / "backup"), check=0)
-    server.cli("project", "delete", client.name, "--yes", check=0)
+    server.cli("project", "delete", client.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
     with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
         wait_for(lambda: not db.execute("SELECT 1 FROM saved_queries UNION SELECT 1 FROM report_exclusions").fetchall())
         wait_for(lambda: not db.execute("SELECT 1 FROM project_time_zones UNION SELECT 1 FROM page_groups").fetchall())

@@ -278,7 +278,7 @@ def test_an_event_is_recovered_if_a_restore_had_undone_its_correction(shop, work
     shop.recover("--yes")
     assert shop.users() == [ANN, ANN, "bob", "bob", "fixed"]
     if engine == "external":
-        shop.run("project", "delete", shop.name, "--yes", "--reviewed")
+        shop.run("project", "delete", shop.name, "--yes", "--wait", str(HANG_SECONDS), "--reviewed")
     shop.delete_project()
     shop.run("project", "create", "second")
     shop.recover("--into", "second", "--yes")

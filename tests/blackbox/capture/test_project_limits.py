@@ -8,7 +8,7 @@ import pytest
 from capture_kit import Door
 from conftest import verify
 from mutation_client import Client, edit_database
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 EVENT = {"event": "e", "distinct_id": "d"}
@@ -108,7 +108,7 @@ def test_the_size_limit(server):
         assert server.cli("limit", "set", project.name, *flags).returncode != 0
     assert limit(server, project)["stored_bytes_max"] == 8000
 
-    server.cli("project", "delete", project.name, "--yes", check=0)
+    server.cli("project", "delete", project.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
     wait_for(lambda: not problems(server))
     wait_for(lambda: project.door.call("DELETE", project.api).status == 204)
     assert project.door.project(project.name).batch([large] * 3).status == 200

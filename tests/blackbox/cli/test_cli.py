@@ -93,7 +93,6 @@ def test_help_prefers_a_command_to_a_section():
     (["append", "--source", "a", "--prefix", "p", "--data", "d", "--url", "http://h", "-"], b"cannot be combined"),
     (["replay", "--after", "7"], b"--after: must be the id of an event"),
     (["replay", "--limit", "0"], b"--limit: must be from 1"),
-    (["replay", "--limit", "5", "--all"], b"cannot be combined"),
     (["replay", "--last", "5", "--limit", "5"], b"--last cannot be combined with"),
     (["replay", "file"], b'unexpected argument "file"'),
     (["status", "--url", "h"], b"--url: must begin with http:// or https://"),
@@ -667,10 +666,9 @@ def numbers_of(done):
 def test_replay_pages_to_the_end(tmp_path):
     for n, most in ((0, 5), (1, 5), (5, 5), (23, 5), (23, 1), (3000, 100000)):
         with Fake(Log(n, most), tmp_path) as fake:
-            for options in ([], ["--all"]):
-                done = run("replay", *fake.options, *options)
-                assert (done.returncode, done.stderr) == (0, b"")
-                assert done.stdout == lines(stored(i) for i in range(n))
+            done = run("replay", *fake.options)
+            assert (done.returncode, done.stderr) == (0, b"")
+            assert done.stdout == lines(stored(i) for i in range(n))
         os.unlink(tmp_path / "tallyman.sock")
 
 

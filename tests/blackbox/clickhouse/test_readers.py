@@ -19,7 +19,7 @@ from conftest import free_port, tallyman
 from mutation_client import Client
 from real_clickhouse import RealClickHouse
 from real_shards import cluster_entry
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -443,7 +443,7 @@ def test_status_rows_of_a_replicated_database_are_ignored(make_server, clickhous
         assert "unexpected body" not in server.log
         clickhouse.install_readers(server)
         assert client.query("SELECT event FROM person_events") == [{"event": "original"}]
-        server.cli("project", "delete", client.name, "--yes", check=0)
+        server.cli("project", "delete", client.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
         client.delete_project()
         assert clickhouse.physical() == 0 and "unexpected body" not in server.log
 
@@ -482,7 +482,7 @@ def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clic
         settings = sent[1].replace("ALTER USER ", "CREATE USER new_").encode()
         assert "ACCESS_STORAGE_" in forward(clickhouse, "/", {"X-ClickHouse-User": "writer"}, settings)[1]
         seen.clear()
-        server.cli("project", "delete", client.name, "--yes", check=0)
+        server.cli("project", "delete", client.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
         client.delete_project()
         changes = [sql for sql in seen if sql.startswith(("DROP", "ALTER"))]
         assert changes[0].startswith("DROP USER") and clickhouse.physical() == 0
@@ -523,5 +523,5 @@ def test_provisioning_on_a_full_server(make_server):
         client.settle()
     for client in clients:
         assert client.query("SELECT project FROM person_events") == [{"project": client.name}]
-        server.cli("project", "delete", client.name, "--yes", check=0)
+        server.cli("project", "delete", client.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
         client.delete_project()

@@ -15,7 +15,7 @@ from shard_site import Site, crowd, remove_old_parts_soon, retry_now, run_verify
 from stored_text import holders
 from test_clickhouse_listener import Project as Dashboard
 from stored_rows import overwrite
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from webhook_kit import Hook, receiving
 
 pytestmark = pytest.mark.integration
@@ -115,7 +115,7 @@ def test_result_limits_apply_to_the_result_and_not_to_a_shards_share(site):
             assert site.call("query-events", "query", 422, {"sql": sql})["error"] == "query_limit"
         assert b"more than" in dashboard(site, "SELECT 1 FROM events").data
     finally:
-        site.server.cli("project", "delete", site.name, "--yes", "--reviewed", check=0)
+        site.server.cli("project", "delete", site.name, "--yes", "--wait", str(HANG_SECONDS), "--reviewed", check=0)
 
 
 @slow

@@ -82,7 +82,7 @@ def test_bad_files_are_named_left_out_and_given_up(make_server, workdir):
     for file in good, repaired:
         server.cli("artifact", file.id, "--wait", str(HANG_SECONDS), check=0)
     assert problems(server) == set()
-    server.cli("project", "delete", "files", "--yes", check=0)
+    server.cli("project", "delete", "files", "--yes", "--wait", str(HANG_SECONDS), check=0)
 
     assert tallyman("restore", str(place), "--data", str(workdir / "copy"), "--verify").returncode == 0
     (workdir / "copy/delivery.sqlite").unlink()

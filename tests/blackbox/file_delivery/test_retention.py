@@ -11,7 +11,7 @@ import pytest
 from fake_archive import Fault
 from file_delivery import running
 from warc_packages import warc_files
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from file_steps import change, delivered, problems
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -163,7 +163,7 @@ def test_a_deleted_project_keeps_its_last_settings(world):
     change(world, place, "--retention=")
     change(world, consumed, "--retention=1s", "--consumers-remove")
     for project in place, consumed:
-        world.cli("project", "delete", project.name, "--yes")
+        world.cli("project", "delete", project.name, "--yes", "--wait", str(HANG_SECONDS))
     world.cli("project", "create", place.name, "--directory", place)
     assert "now    0 (0 bytes)\n  later  0 " in change(world, place, "--retention=1s")
     assert world.local(gone)["present"]

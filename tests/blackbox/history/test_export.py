@@ -65,7 +65,7 @@ def test_each_option_selects_what_a_plain_replay_prints(make_server, workdir):
     fill(server, 177, "tail")
     events = replay_all(server, 300)
     ids = [e["event_id"] for e in events]
-    for options in ([], ["--all"], ["--last", "1"], ["--last", "300"], ["--limit", "513"], ["--limit", "9999"],
+    for options in ([], ["--last", "1"], ["--last", "300"], ["--limit", "513"], ["--limit", "9999"],
                     ["--since", events[200]["observed_at"], "--until", "9000-01-01"],
                     ["--until", events[-1]["observed_at"]], ["--after", ids[254], "--before", ids[601]],
                     ["--before", ids[5], "--last", "9"], ["--after", ids[-2]]):

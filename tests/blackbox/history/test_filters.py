@@ -7,7 +7,7 @@ import urllib.parse
 import pytest
 from conftest import batch, event, replay_all, tallyman, verify
 from groundhog_dir import make
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from world import wait_ready
 
 pytestmark = pytest.mark.no_engine
@@ -207,5 +207,5 @@ def test_the_index_belongs_to_no_project(make_server, workdir):
     target = "/v1/events?source=shop&last=1"
     assert server.get(target, headers={"Authorization": "Bearer " + json.loads(key)["token"]}).status in (401, 403)
     before = server.get(target, unix=True).json["events"]
-    server.cli("project", "delete", "shop", "--yes", check=0)
+    server.cli("project", "delete", "shop", "--yes", "--wait", str(HANG_SECONDS), check=0)
     assert server.get(target, unix=True).json["events"] == before != []

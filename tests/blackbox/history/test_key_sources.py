@@ -7,6 +7,7 @@ import capture_cluster
 import cluster_kit
 import pytest
 from conftest import batch, event
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
 postgres, instance = cluster_kit.postgres, capture_cluster.instance
@@ -117,7 +118,7 @@ def test_a_mistake_creates_no_wider_key(server):
     assert len(server.get("/v1/events", headers=key).json["events"]) == 1
     wider = {"kind": "service", "name": "wider", "scopes": ["history:read"]}
     assert post(server, "/api/v1/projects/web/keys", wider, key).status == 403
-    server.cli("project", "delete", "web", "--yes", check=0)
+    server.cli("project", "delete", "web", "--yes", "--wait", str(HANG_SECONDS), check=0)
     assert server.get("/v1/events", headers=key).status == 401
 
 

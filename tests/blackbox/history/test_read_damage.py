@@ -110,7 +110,7 @@ def test_the_events_before_a_cut_do_not_pass_for_the_whole_history(make_server, 
     assert verify(server.data)["ok"]
     server.start()
     assert [e["event_id"] for e in replay_all(server)] == ids
-    assert "epoch" not in server.get("/v1/head?epoch=true").json
+    assert "epoch" not in server.get("/v1/head").json
 
 
 def test_verify_notices_that_a_tail_from_a_backup_lacks_events(make_server, workdir):

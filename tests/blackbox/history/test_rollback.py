@@ -1,7 +1,9 @@
 """A journal that was cut or replaced gets a new origin, and consumers learn that their cursor is gone."""
 import json
+import pathlib
 import shutil
 import subprocess
+import sys
 
 import pytest
 from conftest import BINARY, replay_all, tallyman
@@ -10,6 +12,7 @@ from proof_kit import Auditor, fill
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
+VERIFY_EXAMPLE = pathlib.Path(__file__).resolve().parents[3] / "examples/verify.py"
 SMALL = ("--generation-bytes", "64KiB", "--no-deliver")
 
 
@@ -39,20 +42,21 @@ def test_a_replaced_journal_gets_a_new_origin(make_server, workdir, change):
     fill(server, 300, step=100)
     server.cli("backup", str(workdir / "backup"), check=0)
     fill(server, 10, "later")
-    before, head = origin(server, workdir), server.get("/v1/head?epoch=true").json
+    before, head = origin(server, workdir), server.get("/v1/head").json
     fill(server, 400, "unsigned", step=100)
     server.kill()
     change(server.data, workdir / "backup/tree-000001")
     server.start()
     fill(server, 310, "new")
     after = origin(server, workdir)
-    assert "epoch" not in head and after == before + "/" + server.get("/v1/head?epoch=true").json["epoch"]
-    assert server.get("/v1/head").json.keys() == head.keys()  # released verifiers refuse any other field
+    assert "epoch" not in head and after == before + "/" + server.get("/v1/head").json["epoch"]
     assert reported(server) and "The history is not the one" in server.log
 
     saved = workdir / "head.json"
-    saved.write_text(server.cli("head", "--json", "--epoch", check=0).stdout)
+    saved.write_text(server.cli("head", "--json", check=0).stdout)
     server.cli("verify", "--head", str(saved), check=0)
+    example = [sys.executable, VERIFY_EXAMPLE, server.data / "journal", "--head", saved]
+    assert subprocess.run(example).returncode == 0
     saved.write_text(json.dumps({**json.loads(saved.read_text()), "epoch": "0" * 16}))
     server.cli("verify", "--head", str(saved), check=3)
 

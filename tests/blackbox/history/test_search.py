@@ -76,6 +76,9 @@ def test_every_combination_matches_a_scan(make_server, state):
                   "after": after["event_id"], "before": before["event_id"],
                   "contains": chance.choice(['"actor":"u7"', "u7", "ë", "null", '"}', "record_key"])}
         query = {name: values[name] for name in itertools.compress(CONDITIONS, chosen)}
+        if "since" in query and "until" in query and query["since"] > query["until"]:
+            assert server.get("/v1/events?" + urllib.parse.urlencode(query)).status == 400, query
+            continue
         expected = [e["event_id"] for e in events if all(CONDITIONS[name](e, query[name]) for name in query)]
         count = chance.choice([1, 7, 1000])
         assert read_ids(server, {**query, "limit": max(count, len(expected) // 2)}) == expected, query
@@ -141,7 +144,9 @@ def test_replay_finds_an_imported_record_by_its_own_dates(make_server):
     assert numbers("--occurred-since", "2025-01-01") == [1, 2]
     assert numbers("--until", "2025-01-01") == []
     assert numbers("--occurred-since", "2024-03-09T09:00:00+01:00", "--occurred-until", "2024-03-09T08:00:00Z") == []
-    assert numbers("--since", "9000-01-01", "--until", "2025-01-01") == []
+    assert numbers("--since", "2025-01-01", "--until", "2025-01-01") == []
+    swapped = server.cli("replay", "--since", "9000-01-01", "--until", "2025-01-01", check=1)
+    assert "since is later than until" in swapped.stderr
     swapped = server.cli("replay", "--occurred-since", "2024-04-01", "--occurred-until", "2024-03-01", check=1)
     assert "occurred_since is later than occurred_until" in swapped.stderr
     for name in "occurred_since", "occurred_until":

@@ -22,7 +22,7 @@ from conftest import tallyman
 from disk_site import DISK_MIB, MIB, DiskSite, merging, warc  # noqa: F401 (small_disk reads DISK_MIB)
 from mutation_client import Client
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "3 4 5 18").split()]
 SIZES_MIB = 0.05, 1, 3, 8
@@ -143,14 +143,15 @@ class Model:
         project = self.any_project()
         if self.consume(project):
             self.expire(project)
-            self.site.cli("project", "delete", project, "--yes")
+            self.site.cli("project", "delete", project, "--yes", "--wait", str(HANG_SECONDS))
             del self.files[project]
             self.unfinished = [upload for upload in self.unfinished if upload[0] != project]
             self.add_project()
 
     def delete_event_project(self):
         name, self.site.client = self.site.client.name, Client(self.site.server)
-        self.site.cli("project", "delete", name, "--yes")
+        result = self.site.cli("project", "delete", name, "--yes", check=None)
+        assert result.returncode == 0 or "deletion pending" in result.stdout, result.stderr  # delivery may be paused
 
     def backup(self):
         kind = self.rng.choice(list(self.targets))

@@ -94,26 +94,27 @@ def test_the_chosen_sources_must_be_valid_and_the_callers_own(start, receiver):
     assert client.call("update-pipeline", hook.path, 200, {"batch_max": 2}, key)["sources"] == ["crm"]
 
 
-def test_a_name_that_no_stream_can_have_is_accepted_with_a_warning(start, receiver):
+def test_a_name_that_no_stream_can_have_is_refused(start, receiver):
     client = Client(start())
     hook = Hook(client, receiver.url, source="history")
     for name in "shop/", "shop/*", "/orders", "Orders", "a/b/c", 'say "hi"', "é" * 100:
-        updated = hook.update(names=["orders", name, "*"])
-        assert updated["names"] == ["orders", name, "*"] and f'the name "{name[:50]}' in updated["warning"]
-    assert "warning" not in hook.update(names=["orders", "shop/order-1", "system/tallyman.erasures"])
-    assert "warning" not in Hook(client, receiver.url).update(names=["Order Completed"])
+        assert f'the name "{name[:50]}' in hook.update(400, names=["orders", name, "*"])["message"]
+    assert hook.show()["names"] == []
+    client.call("create-pipeline", "pipelines", 400, {"url": receiver.url, "source": "history", "names": ["shop/*"]})
+    hook.update(names=["orders", "shop/order-1", "system/tallyman.erasures"])
+    Hook(client, receiver.url).update(names=["Order Completed"])
 
 
-def test_a_system_stream_that_the_sources_hide_gets_a_warning(start, receiver):
+def test_a_system_stream_that_the_sources_hide_is_refused(start, receiver):
     server = start()
     client, retirements = Client(server), "system/groundhog.source_lifecycle"
     wide = Hook(client, receiver.url, source="history")
-    assert "warning" not in wide.update(names=[retirements])
+    wide.update(names=[retirements])
     wide.do("pause")
     hook = Hook(client, receiver.url, source="history", sources=["shop"])
-    assert "warning" not in hook.update(names=["system", "shop/groundhog.source_lifecycle", "system/tallyman.erasures"])
-    updated = hook.update(names=["orders", retirements, "tallyman.erasures"])
-    assert f'"{retirements}" matches nothing' in updated["warning"]
+    hook.update(names=["system", "shop/groundhog.source_lifecycle", "system/tallyman.erasures"])
+    assert f'"{retirements}" matches nothing' in hook.update(400, names=["orders", retirements])["message"]
+    hook.update(names=["orders", "tallyman.erasures"])
     fill(server)
     server.cli("retire", "shop", "--yes", check=0)
     server.cli("erase", "--source", "shop", "--record-key", "k0", "--yes", check=0)

@@ -7,7 +7,7 @@ import time
 import pytest
 from conftest import batch, event
 from mutation_client import Client
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from webhook_kit import Hook, receiver, start  # noqa: F401
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -76,5 +76,5 @@ def test_a_sleeping_webhook_notices_changes_around_it(start, receiver, workdir):
     hook.wait(reason="key_unavailable")
     (workdir / "away").rename(workdir / "key")
     hook.wait(state="active")
-    server.cli("project", "delete", client.name, "--yes", check=0)
+    server.cli("project", "delete", client.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
     wait_for(lambda: not switches(server))

@@ -67,7 +67,7 @@ def test_a_deleted_project_leaves_nothing_and_its_id_can_be_reused(server):
 
     assert "--yes" in server.cli("project", "delete", client.name, check=2).stderr
     assert server.cli("project", "delete", "misspelt", "--yes", check=1).stderr.count("no such project") == 1
-    server.cli("project", "delete", client.name, "--yes", check=0)
+    server.cli("project", "delete", client.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
     server.settle()
     assert delete(server, client.name).status == 204
     for table in tables:
@@ -149,7 +149,7 @@ def test_the_command_says_that_a_pause_blocks_the_clean_up(make_server, clickhou
     client = Client(server, clickhouse.sql)
     server.cli("sinks", "pause", check=0)
     wait_for(lambda: "paused" in delete(server, client.name).json.get("last_error", ""))
-    blocked = server.cli("project", "delete", client.name, "--yes", check=0)
+    blocked = server.cli("project", "delete", client.name, "--yes", check=1)
     assert "sinks resume" in blocked.stdout and "not deleted yet" in blocked.stderr
     assert f"{clickhouse.url}/tallyman" in blocked.stderr
     assert "deletion pending" in blocked.stdout and "queue.project_deletions" in blocked.stderr

@@ -316,7 +316,7 @@ def test_the_commands_print_tables(client):
     lines = [line.split() for line in run("funnel", client.name, "--steps", "$pageview,signup").splitlines()]
     assert [line[:3] for line in lines] == [["STEP", "EVENT", "PERSONS"], *(
         [str(step["step"]), step["event"], str(step["persons"])] for step in steps)]
-    text, period = run("traffic", client.name, "--all"), sample_visits.traffic(SAMPLE.events, ALL)["current"]
+    text, period = run("traffic", client.name), sample_visits.traffic(SAMPLE.events, ALL)["current"]
     assert "REFERRERS" in text and "ENTRY_PAGES" in text
     assert f"current period: {period['bounce_rate'].expected:.0%} bounce rate" in text
     assert json.loads(run("retention", client.name, "--json"))["sql"].startswith("WITH")

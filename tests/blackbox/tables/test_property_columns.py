@@ -10,7 +10,7 @@ from capture_world import Far
 from conftest import tallyman
 from mutation_client import TABLE, Client
 from stored_rows import overwrite
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from column_queries import FASTER, OTHERS
 
 integration = pytest.mark.integration
@@ -172,7 +172,7 @@ def test_each_project_has_its_own_slots(make_server):
         assert project.values(key) == [value]
 
     assert "secret" in ours.definition()
-    server.cli("project", "delete", theirs.name, "--yes", check=0)
+    server.cli("project", "delete", theirs.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
     wait_for(lambda: "secret" not in ours.definition() and theirs.name not in ours.definition())
     assert ours.values("seats") == ["3"]
 

@@ -9,7 +9,7 @@ import sample_visits
 from both_engines import EAGER, engines, serving
 from mutation_client import TABLE
 from session_checks import STORED, ask, check_against_events, stored_events, stored_versions, too_many_events
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from session_site import PERIOD, Site, view
 
 integration, slow = pytest.mark.integration, pytest.mark.slow
@@ -380,7 +380,7 @@ def test_erasure_and_project_deletion_reach_the_table(server):
     if not server.clickhouse:  # an external server keeps replaced parts for minutes
         server.cli("person", "erase", site.name, "ann", "--physical", "--yes", check=0)
         assert (site.sql(f"{rows} AND has(pages, '/ann')"), site.totals(), stored_events(site)) == ("0", (1, 1, 1), 1)
-    server.cli("project", "delete", site.name, "--yes", check=0)
+    server.cli("project", "delete", site.name, "--yes", "--wait", str(HANG_SECONDS), check=0)
     wait_for(lambda: site.sql(rows) == "0")
     server.settle()
     assert stored_versions(other) == versions

@@ -84,7 +84,7 @@ def test_an_adopted_directory_keeps_everything_and_sends_only_the_rest(make_serv
     check_intact(workdir / "restored")
     restored = make_server("--no-deliver", name="restored", env=ENV)
     check_locations(restored, canner)
-    restored.cli("project", "delete", "files", "--yes", check=0)
+    restored.cli("project", "delete", "files", "--yes", "--wait", str(HANG_SECONDS), check=0)
 
 
 def test_a_running_canner_or_a_damaged_package_stops_the_adoption(workdir):
