@@ -1,18 +1,16 @@
 """A journal that was cut or replaced gets a new origin, and consumers learn that their cursor is gone."""
 import json
-import pathlib
 import shutil
 import subprocess
 import sys
 
 import pytest
-from conftest import BINARY, replay_all, tallyman
+from conftest import BINARY, ROOT, replay_all, tallyman
 from follower import Follower
 from proof_kit import Auditor, fill
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
-VERIFY_EXAMPLE = pathlib.Path(__file__).resolve().parents[3] / "examples/verify.py"
 SMALL = ("--generation-bytes", "64KiB", "--no-deliver")
 
 
@@ -55,7 +53,7 @@ def test_a_replaced_journal_gets_a_new_origin(make_server, workdir, change):
     saved = workdir / "head.json"
     saved.write_text(server.cli("head", "--json", check=0).stdout)
     server.cli("verify", "--head", str(saved), check=0)
-    example = [sys.executable, VERIFY_EXAMPLE, server.data / "journal", "--head", saved]
+    example = [sys.executable, ROOT / "examples/verify.py", server.data / "journal", "--head", saved]
     assert subprocess.run(example).returncode == 0
     saved.write_text(json.dumps({**json.loads(saved.read_text()), "epoch": "0" * 16}))
     server.cli("verify", "--head", str(saved), check=3)
