@@ -1,13 +1,6 @@
 // The forms that create a webhook or an export.
 import { post } from './api.js';
-import {
-  checkbox,
-  choiceField,
-  codeBlock,
-  field,
-  filled,
-  textField,
-} from './components.js';
+import { checkbox, choiceField, codeBlock, field, filled, textField } from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 

@@ -10,7 +10,8 @@
 int delivery_reader_open(const char *data, const char *file, struct sqlite3 **db,
                          struct err *e) MUST_CHECK;
 /* The same of delivery.sqlite, with a transaction; *db is NULL, too, until its owner has made the
- * tables of DELIVERY_OLDEST_SCHEMA. What only a newer schema has is there only when the owner has brought the file forward. */
+ * tables of DELIVERY_OLDEST_SCHEMA. What only a newer schema has is there only when the owner has
+ * brought the file forward. */
 int delivery_reader_begin(const char *data, struct sqlite3 **db, int64_t *version,
                           struct err *e) MUST_CHECK;
 /* Whole seconds, up. */
