@@ -86,6 +86,8 @@ struct scan {
     struct err error;
 };
 
+#define UNKNOWN_TIME INT64_MAX /* of a file without a readable receipt: later than any cutoff */
+
 /* The index can lag behind the receipts, so a file that it lacks is read from disk. */
 static int read_file_state(struct scan *scan, struct slice id, struct delivery_view *view,
                            struct err *e)
@@ -113,7 +115,7 @@ static int read_file_state(struct scan *scan, struct slice id, struct delivery_v
     }
     memcpy(view->project, info.project, sizeof view->project);
     view->accepted_at =
-        receipt_load(scan->uploads, id, &receipt, e) == 0 ? receipt.accepted_at : INT64_MAX;
+        receipt_load(scan->uploads, id, &receipt, e) == 0 ? receipt.accepted_at : UNKNOWN_TIME;
     return 0;
 }
 
@@ -132,7 +134,9 @@ static int count_file(void *ctx, const struct upload_seen *seen)
     if (strcmp(view.project, scan->project) == 0 && view.accepted_at > scan->previous_cutoff) {
         scan->undelivered +=
             (!view.known || view.state != DELIVERY_VERIFIED) && !given_up_has(scan->data, seen->id);
-        scan->newest = view.accepted_at > scan->newest ? view.accepted_at : scan->newest;
+        if (view.accepted_at != UNKNOWN_TIME && view.accepted_at > scan->newest) {
+            scan->newest = view.accepted_at;
+        }
     }
     return scan->error.code;
 }
