@@ -108,7 +108,7 @@ static void put_warning(struct call *call, const struct artifact_sink *given)
                        directory ? "write to" : "read", path, strerror(-r));
     }
     if (call_input(call, "enrich")->number != 0 && call->m->capture != NULL &&
-        capture_country_source(call->m->capture, true) == COUNTRY_NONE) {
+        capture_country_source(call->m->capture) == COUNTRY_NONE) {
         size_t used = strlen(text);
 
         (void)snprintf(

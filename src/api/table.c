@@ -17,7 +17,6 @@
     X(rejected) \
     X(quarantine) \
     X(events) \
-    X(erase) \
     X(erase_user) \
     X(mutations) \
     X(person_build) \

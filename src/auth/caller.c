@@ -1,5 +1,6 @@
 /* The Unix socket's file permissions authenticate the instance administrator. On TCP a caller
- * presents a service key, an OAuth access token or a console session. */
+ * presents a service key, an OAuth access token or a console session. A request on the socket that
+ * has a service key counts as one on TCP. */
 #include "auth/caller.h"
 
 #include "auth/oauth.h"

@@ -333,8 +333,10 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     if (r == 0 && options->quick && history_continues) {
         r = data_loss_check_database(b->tree, e);
     } else if (r == 0) {
-        r = backup_prove(b->tree, &b->about, &b->last, &history_continues, e);
-        r = r == ERR_CORRUPT ? backup_add_remedy(e) : r;
+        struct err lost = {0};
+
+        r = backup_prove(b->tree, &b->about, &b->last, &history_continues, &lost, e);
+        r = backup_add_remedy(r, &lost, e);
     }
     if (r == 0) {
         r = check_files(b, e);

@@ -165,17 +165,17 @@ int backup_ask_engine(struct net *n, const char *sql, unsigned timeout_ms, char 
 int backup_check_engine(const struct backup *b, struct err *e) MUST_CHECK;
 /* Sets `captured` and `held` from a copy. `external`: its server used an external ClickHouse. */
 void backup_count_events(const char *tree, bool external, struct backup_about *about);
-/* Of a copy, by the checksums of every part. */
-int backup_prove_parts(const char *tree, struct err *e) MUST_CHECK;
-/* Says what to do, if *e came from one of these and the damage is in the data directory. */
-int backup_add_remedy(struct err *e) MUST_CHECK;
+/* Of a copy, by the checksums of every part. If events are lost, *lost gets the error too. */
+int backup_prove_parts(const char *tree, struct err *lost, struct err *e) MUST_CHECK;
+/* Returns r unless *lost is set. Then *e says what to do about that loss in the data directory. */
+int backup_add_remedy(int r, const struct err *lost, struct err *e) MUST_CHECK;
 
 /* ---- backup_prove.c ---- */
 /* What `tallyman verify` checks but for files, of a directory nobody works on; fills the position.
  * *includes is true if the history passes through the position of `earlier`. ERR_CORRUPT: the first
- * violation. */
+ * violation. For *lost, see backup_prove_parts. */
 int backup_prove(const char *data, struct backup_about *about, const struct backup_about *earlier,
-                 bool *includes, struct err *e) MUST_CHECK;
+                 bool *includes, struct err *lost, struct err *e) MUST_CHECK;
 
 /* Checks the files, and adds what it finds to *found. */
 int backup_prove_files(const char *data, bool sizes_only, struct file_violations *found,

@@ -7,7 +7,7 @@
 
 #define PREFIX "engine: "
 
-static int first_loss(struct part_inventory *v, int r, struct err *e)
+static int first_loss(struct part_inventory *v, int r, struct err *lost, struct err *e)
 {
     char text[LOSS_TEXT_BYTES];
 
@@ -15,19 +15,18 @@ static int first_loss(struct part_inventory *v, int r, struct err *e)
         if (r == 0 && loss->table == ENGINE_EVENTS) {
             loss_describe(loss, text);
             r = err_set(e, ERR_CORRUPT, PREFIX "%.110s", text);
+            *lost = *e;
         }
     }
     inventory_close(v);
     return r;
 }
 
-int backup_add_remedy(struct err *e)
+int backup_add_remedy(int r, const struct err *lost, struct err *e)
 {
-    const struct err cause = *e;
-    const char *loss = strstr(cause.text, PREFIX);
-
-    return loss == NULL ? cause.code
-                        : err_set(e, ERR_CORRUPT, "%.120s. No backup was made. " LOSS_REMEDY, loss);
+    return lost->code == 0
+               ? r
+               : err_set(e, ERR_CORRUPT, "%.120s. No backup was made. " LOSS_REMEDY, lost->text);
 }
 
 /* 1 if the operator has removed the engine or moved to an external ClickHouse, 0, or an error. */
@@ -47,6 +46,7 @@ static int has_left_engine(const struct backup *b, struct err *e)
 int backup_check_engine(const struct backup *b, struct err *e)
 {
     struct part_inventory v;
+    struct err lost = {0};
     int r = b->options.replace ? has_left_engine(b, e) : 0;
 
     if (r != 0) {
@@ -55,22 +55,22 @@ int backup_check_engine(const struct backup *b, struct err *e)
     r = inventory_load(&v, b->data, e);
     r = r < 0 ? r : inventory_survey(&v, !b->live, e);
     r = r != 0 ? r : inventory_review(&v, NULL, e);
-    r = first_loss(&v, r, e);
+    r = first_loss(&v, r, &lost, e);
     /* The previous backup of the embedded engine may have the events that the server misses. */
     if (r == 0 && !os_is_missing(b->data, INVENTORY_FILE)) {
         char loss[LOSS_DETAIL_BYTES];
 
         delivered_read_loss(b->data, loss);
-        r = loss[0] != '\0' ? err_set(e, ERR_CORRUPT, PREFIX "%.110s", loss) : 0;
+        r = loss[0] != '\0' ? err_set(&lost, ERR_CORRUPT, PREFIX "%.110s", loss) : 0;
     }
-    return r == ERR_CORRUPT ? backup_add_remedy(e) : r;
+    return backup_add_remedy(r, &lost, e);
 }
 
-int backup_prove_parts(const char *tree, struct err *e)
+int backup_prove_parts(const char *tree, struct err *lost, struct err *e)
 {
     struct part_inventory v = {.data = tree};
 
-    return first_loss(&v, inventory_check_all(&v, true, NULL, e), e);
+    return first_loss(&v, inventory_check_all(&v, true, NULL, e), lost, e);
 }
 
 void backup_count_events(const char *tree, bool external, struct backup_about *about)

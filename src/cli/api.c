@@ -72,7 +72,7 @@ bool api_call_about(const struct client_target *target, const struct client_requ
     /* The 410 of an archived file carries its record, which the command shows. */
     bool archived = answer->status == 410 && api_text(buf_slice(&answer->body), "record").len > 0;
     bool expected = answer->status == 404 && tolerated != NULL &&
-                    slice_eq(api_text(buf_slice(&answer->body), "message"), slice_cstr(tolerated));
+                    slice_eq(api_text(buf_slice(&answer->body), tolerated), SLICE("true"));
     if (r == 0 && !archived && !expected && (answer->status < 200 || answer->status > 299)) {
         print_refusal(target->verb, client, answer, operands);
         r = ERR_REFUSED;

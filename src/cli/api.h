@@ -9,8 +9,8 @@
  * False: the reason is on standard error and *code is the exit code. */
 bool api_call(const struct client_target *target, const struct client_request *req,
               struct client_answer *answer, int *code);
-/* The same. If the server finds nothing, the error quotes `operands`. A 404 with the
- * message `tolerated`, which may be NULL, is a success. */
+/* The same. If the server finds nothing, the error quotes `operands`. A 404 in which the
+ * member `tolerated`, which may be NULL, is true is a success. */
 bool api_call_about(const struct client_target *target, const struct client_request *req,
                     struct slice operands, const char *tolerated, struct client_answer *answer,
                     int *code);

@@ -379,9 +379,9 @@ int command_main(int argc, char **argv)
     struct args args;
     struct err e = {0};
 
-    for (size_t i = 0; operation_at(i) != NULL; i++) {
-        if (command_matches(operation_at(i), argv[0], subcommand_help ? argv[1] : NULL)) {
-            add_operation(&p, operation_at(i));
+    for (size_t i = 0; command_at(i) != NULL; i++) {
+        if (command_matches(command_at(i), argv[0], subcommand_help ? argv[1] : NULL)) {
+            add_operation(&p, command_at(i));
         }
     }
     ensure(p.op_count > 0);

@@ -24,7 +24,7 @@ struct command {
     const char *values[COMMAND_INPUTS_MAX]; /* of the inputs, as typed; NULL if not given */
     void *row_ctx;                          /* for print_row */
     size_t *widths;            /* of a table that continues over pages; zeroed before its heading */
-    const char *tolerated_404; /* command_send takes a 404 with this message for a success */
+    const char *tolerated_404; /* command_send takes a 404 with this member for a success */
     bool json;
 };
 
@@ -42,6 +42,10 @@ struct command_style {
     bool ignores_other_options; /* of the verb's other commands, which are otherwise an error */
 };
 
+/* `event erase` is `person erase` with the user named by an option. It has no route of its own. */
+const struct operation *command_event_erase(void);
+/* The operations of the table, then that one, then NULL. */
+const struct operation *command_at(size_t index);
 /* True if the table has this verb and, unless it is NULL, this subcommand. */
 bool command_exists(const char *verb, const char *subcommand);
 /* argv[0] is the verb. This and the functions below report errors and return an exit code. */

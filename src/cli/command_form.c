@@ -32,14 +32,22 @@ bool command_matches(const struct operation *op, const char *verb, const char *s
            (subcommand == NULL || (*subcommand != '\0' && strcmp(w.subcommand, subcommand) == 0));
 }
 
+const struct operation *command_at(size_t index)
+{
+    if (operation_at(index) != NULL) {
+        return operation_at(index);
+    }
+    return operation_at(index - 1) != NULL ? command_event_erase() : NULL;
+}
+
 bool command_exists(const char *verb, const char *subcommand)
 {
     size_t i = 0;
 
-    while (operation_at(i) != NULL && !command_matches(operation_at(i), verb, subcommand)) {
+    while (command_at(i) != NULL && !command_matches(command_at(i), verb, subcommand)) {
         i++;
     }
-    return operation_at(i) != NULL;
+    return command_at(i) != NULL;
 }
 
 const char *command_subcommand(const struct operation *op, char out[COMMAND_NAME_SIZE])

@@ -1,7 +1,9 @@
 /* tallyman person erase and event erase: request an erasure, and follow it to its report. */
 #include <stdio.h>
 
+#include "base/ensure.h"
 #include "cli/command.h"
+#include "cli/verbs.h"
 #include "os/os.h"
 #include "term/pause.h"
 
@@ -117,8 +119,7 @@ static void name_other_ids(struct command *c, struct slice report, struct slice 
     }
 }
 
-/* `event erase --json` prints only the two totals. */
-static int erase(struct command *c, bool totals)
+static int erase_user(struct command *c)
 {
     struct client_answer accepted, report;
     char id[32] = "";
@@ -132,11 +133,7 @@ static int erase(struct command *c, bool totals)
     if (code == EXIT_DONE) {
         struct slice body = buf_slice(&report.body);
 
-        if (c->json && totals) {
-            output_printf("{\"deleted\":%llu,\"rejected_removed\":%llu}\n",
-                          (unsigned long long)number(body, "deleted"),
-                          (unsigned long long)number(body, "rejected_removed"));
-        } else if (c->json) {
+        if (c->json) {
             api_print_json(NULL, body);
         } else if (!print_report(body)) {
             code = command_fail(c, EXIT_FAILED, "the server's response is malformed");
@@ -152,26 +149,47 @@ static int erase(struct command *c, bool totals)
     return code;
 }
 
-static int erase_user(struct command *c)
+const struct operation *command_event_erase(void)
 {
-    return erase(c, false);
+    static struct field input[COMMAND_INPUTS_MAX] = {
+        FIELD(TEXT, "distinct_id", "The user whose events are deleted", .optional = true),
+        FIELD(TEXT, "person_id", "Or a person's UUID, to erase all of its ids", .optional = true)};
+    static struct operation form;
+    const struct operation *job = operation_find("erase-user");
+    size_t count = 2;
+
+    for (const struct field *f = job->input; f->name != NULL; f++) {
+        if (strcmp(f->name, "user") != 0 && strcmp(f->name, "by") != 0) {
+            ensure(count + 1 < COMMAND_INPUTS_MAX);
+            input[count++] = *f;
+        }
+    }
+    form = *job;
+    form.id = form.command = "event erase";
+    form.summary = EVENT_ERASE_SUMMARY;
+    form.input = input;
+    return &form;
 }
 
-/* The job searches from the start, which covers whatever a --cursor has left. */
 static int erase_events(struct command *c)
 {
     const char *distinct_id = *command_value(c, "distinct_id");
     const char *person_id = *command_value(c, "person_id");
+    const char *by = distinct_id != NULL ? "distinct_id" : "person_id";
+    const char **user = command_value(c, by);
     struct command job = {.op = operation_find("erase-user"), .target = c->target, .json = c->json};
 
     if ((distinct_id == NULL) == (person_id == NULL)) {
         return command_fail(c, EXIT_USAGE, "either --distinct-id or --person-id is required");
     }
-    *command_value(&job, "id") = *command_value(c, "id");
-    *command_value(&job, "reason") = *command_value(c, "reason");
-    *command_value(&job, "user") = distinct_id != NULL ? distinct_id : person_id;
-    *command_value(&job, "by") = distinct_id != NULL ? "distinct_id" : "person_id";
-    return erase(&job, true);
+    for (size_t i = 0; operation_input(c->op, i) != NULL; i++) {
+        if (c->values[i] != NULL && &c->values[i] != user) {
+            *command_value(&job, operation_input(c->op, i)->name) = c->values[i];
+        }
+    }
+    *command_value(&job, "user") = *user;
+    *command_value(&job, "by") = by;
+    return erase_user(&job);
 }
 
 static bool print_persons(struct slice body)
@@ -199,9 +217,8 @@ static int list_persons(struct command *c)
 /* Names the distinct IDs that are linked to `user`, since the erasure reaches all of them. */
 static void show_linked_ids(struct command *c, const char *user)
 {
-    struct command find = {.op = operation_find("find-person"),
-                           .target = c->target,
-                           .tolerated_404 = "no person has this distinct id"};
+    struct command find = {
+        .op = operation_find("find-person"), .target = c->target, .tolerated_404 = "no_person"};
     struct client_answer response = {0};
 
     *command_value(&find, "id") = *command_value(c, "id");
@@ -242,7 +259,7 @@ static void explain_events(struct command *c, bool confirmed)
 }
 
 const struct command_style event_styles[] = {
-    {.operation = "erase-events",
+    {.operation = "event erase",
      .run = erase_events,
      .explain = explain_events,
      .help = "`event erase --distinct-id` leaves the person's other IDs; `tallyman person erase` "

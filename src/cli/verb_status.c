@@ -74,79 +74,15 @@ static bool print_members(const char *prefix, unsigned depth, struct slice objec
     return !it.bad;
 }
 
-static bool flag_set(struct slice store, struct slice name)
-{
-    struct slice value;
-    return json_member(store, name, &value) && json_type_of(value) == JSON_TRUE;
-}
-
-/* What an operator must act on in one store, on standard error. what: "journal" or "queue". */
-static int judge_store(const struct client *client, struct slice status, const char *what)
-{
-    struct slice store;
-    struct slice value;
-    struct slice cause = SLICE("no cause given");
-    struct slice inner;
-    if (!json_member(status, slice_cstr(what), &store)) {
-        return EXIT_DONE;
-    }
-    if (json_member(store, SLICE("cause"), &value) && json_string_raw(value, &inner) &&
-        inner.len > 0) {
-        cause = inner;
-    }
-    int shown = cause.len > TEXT_SHOWN ? TEXT_SHOWN : (int)cause.len;
-    if (flag_set(store, SLICE("damaged"))) {
-        output_error(VERB, "%s: the %s is damaged%s: %.*s", client_where(client), what,
-                     flag_set(store, SLICE("poisoned")) ? " and accepts no appends" : "", shown,
-                     cause.ptr);
-        return EXIT_FAILED;
-    }
-    if (flag_set(store, SLICE("poisoned"))) {
-        output_error(VERB,
-                     "%s: the %s: a write or sync failed and nothing is acknowledged until a "
-                     "restart: %.*s",
-                     client_where(client), what, shown, cause.ptr);
-        return EXIT_FAILED;
-    }
-    if (flag_set(store, SLICE("no_space"))) {
-        output_error(VERB, "%s: the %s is out of space and refuses writes: %.*s",
-                     client_where(client), what, shown, cause.ptr);
-    }
-    return EXIT_DONE;
-}
-
-static bool cluster_unavailable(struct slice status)
-{
-    struct slice cluster;
-    struct slice state;
-    return json_member(status, SLICE("cluster"), &cluster) &&
-           json_member(cluster, SLICE("state"), &state) &&
-           slice_eq(state, SLICE("\"unavailable\""));
-}
-
-/* For a server that is too old to list its problems, as during an upgrade. */
-static int judge(const struct client *client, struct slice status)
-{
-    int journal = judge_store(client, status, "journal");
-    int queue = judge_store(client, status, "queue");
-    if (cluster_unavailable(status)) {
-        output_error(VERB, "%s: PostgreSQL confirms no writes, so nothing is served",
-                     client_where(client));
-        return EXIT_FAILED;
-    }
-    return journal != EXIT_DONE ? EXIT_FAILED : queue;
-}
-
 static int show(const struct client *client, struct slice status, bool json)
 {
-    if (json_type_of(status) != JSON_OBJECT) {
+    struct slice problems;
+    if (!json_member(status, SLICE("problems"), &problems) ||
+        json_type_of(problems) != JSON_ARRAY) {
         output_error(VERB, "%s: the response is not a status", client_where(client));
         return EXIT_FAILED;
     }
-    struct slice problems;
-    bool listed =
-        json_member(status, SLICE("problems"), &problems) && json_type_of(problems) == JSON_ARRAY;
-    bool summary = listed && !json && !all_fields && output_is_terminal(STDOUT_FILENO);
+    bool summary = !json && !all_fields && output_is_terminal(STDOUT_FILENO);
     if (json) {
         output_put(status);
         output_put(SLICE("\n"));
@@ -158,9 +94,6 @@ static int show(const struct client *client, struct slice status, bool json)
             output_error(VERB, "%s: the response is not a status", client_where(client));
             return EXIT_FAILED;
         }
-    }
-    if (!listed) {
-        return judge(client, status);
     }
     return status_report_problems(VERB, problems, summary) ? EXIT_FAILED : EXIT_DONE;
 }

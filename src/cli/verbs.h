@@ -39,9 +39,12 @@
     X(verify, "Check a data directory or a backup for damage")                \
     X(version, "Print the version and revision")
 
+#define EVENT_ERASE_SUMMARY "Delete the events of one distinct ID or one person"
+
 /* X(command, summary): the subcommands that are not API operations. */
 #define LOCAL_SUBCOMMANDS(X)                                                   \
     X("pipeline keygen", "Create the key that encrypts pipelines' secrets")    \
+    X("event erase", EVENT_ERASE_SUMMARY)                                      \
     X("engine recover", "Get lost events back from a backup")                  \
     X("clickhouse copy", "Copy the embedded engine's events and compare them") \
     X("clickhouse ddl", "Print the tables for a replicated cluster")

@@ -1,7 +1,6 @@
 /* Where the server is, who asks, and the small pieces around a request. The token lives in one
  * buffer of the client and, while a request runs, in libcurl's header list; both are overwritten.
  * A token from a pipe is also kept until the process exits. */
-#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -15,7 +14,6 @@
 #include "config/config.h"
 #include "config/token.h"
 #include "os/os.h"
-#include "term/output.h"
 #include "term/version.h"
 
 #define SOCKET_NAME   "tallyman.sock"
@@ -138,37 +136,6 @@ static int use_token(struct client *c, const char *file, struct err *e)
     return r;
 }
 
-/* Only the server knows whether socket_requires_token is on, so this sends a request without the
- * key. A standby also serves /metrics. Failures are left to the command's own request. */
-static bool socket_ignores_keys(const struct client *c)
-{
-    const struct client_request request = {.path = "/metrics"};
-    struct client anonymous = *c;
-    struct client_answer response;
-    struct err ignored;
-
-    anonymous.authorization = (struct buf){0};
-    anonymous.retry_s = 0;
-    bool admitted =
-        client_do(&anonymous, &request, &response, &ignored) == 0 && response.status != 401;
-    client_answer_free(&response);
-    return admitted;
-}
-
-static void warn_of_ignored_key(const struct client *c, const char *token_file)
-{
-    static atomic_bool checked; /* a command may open many clients */
-    bool has_key = slice_starts(buf_slice(&c->authorization), SLICE(BEARER_PREFIX "tms_"));
-
-    if (c->socket_path != NULL && has_key && !atomic_exchange(&checked, true) &&
-        socket_ignores_keys(c)) {
-        output_error(c->verb,
-                     "warning: the service key in %s is ignored, because the Unix socket gives "
-                     "full access; a key's limits apply only with --url",
-                     token_file != NULL ? token_file : "TALLYMAN_TOKEN");
-    }
-}
-
 int client_open(struct client **out, const struct client_target *target, struct err *e)
 {
     ensure(target->timeout_s > 0);
@@ -203,7 +170,6 @@ int client_open(struct client **out, const struct client_target *target, struct 
         client_close(c);
         return r;
     }
-    warn_of_ignored_key(c, target->token_file);
     *out = c;
     return 0;
 }

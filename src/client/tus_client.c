@@ -217,9 +217,10 @@ static enum step fetch_receipt(struct tus_upload *u, struct tus_answer *a)
         return take_receipt(u, buf_slice(&a->body));
     }
     describe(u, "GET of the receipt", a);
-    const struct slice body = buf_slice(&a->body);
-    if (a->status == 410 && body.len > 0 &&
-        memmem(body.ptr, body.len, "mismatch", sizeof "mismatch" - 1) != NULL) {
+    struct slice mismatch;
+    if (a->status == 410 && a->body.len > 0 &&
+        json_member(buf_slice(&a->body), SLICE("checksum_mismatch"), &mismatch) &&
+        json_type_of(mismatch) == JSON_TRUE) {
         return REFUSED;
     }
     return a->status != 409 && worth_waiting(a) ? AGAIN : FAILED;

@@ -397,8 +397,9 @@ static int step(struct node *n, struct err *e)
 static int blame_replicas(struct node *n, int r, struct err *e)
 {
     struct err found = {0};
-    bool locked = r == ERR_CONNECT && strstr(e->text, PG_LOCKED) != NULL;
+    bool locked = r == ERR_CONNECT && n->o.log->pg.lock_timed_out;
     bool recovering = r >= 0 && n->error.code != 0 && n->role == NODE_STANDBY;
+    n->o.log->pg.lock_timed_out = false;
     if ((locked || recovering) && pg_check_replicas(&n->o.log->pg, &found) != 0) {
         *e = found;
         return found.code;

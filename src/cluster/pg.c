@@ -114,7 +114,10 @@ void pg_close(struct pg *pg)
 {
     PQclear(pg->result);
     PQfinish(pg->connection);
-    *pg = (struct pg){.url = pg->url, .password = pg->password, .timeout_ms = pg->timeout_ms};
+    *pg = (struct pg){.url = pg->url,
+                      .password = pg->password,
+                      .timeout_ms = pg->timeout_ms,
+                      .lock_timed_out = pg->lock_timed_out};
 }
 
 /* libpq reports one line for each host, in order. The primary's FATAL says more than a replica's
@@ -190,7 +193,11 @@ static int finish(struct pg *pg, int queued, int silence_ms, struct err *e)
         ExecStatusType status = PQresultStatus(result);
         queued = status == PGRES_TUPLES_OK || status == PGRES_COMMAND_OK;
     }
-    return fail(pg, is_lock_timeout(pg) ? PG_LOCKED : PQerrorMessage(pg->connection), e);
+    pg->lock_timed_out = is_lock_timeout(pg);
+    return fail(pg,
+                pg->lock_timed_out ? "an earlier write has not finished and holds a lock"
+                                   : PQerrorMessage(pg->connection),
+                e);
 }
 
 int pg_run(struct pg *pg, const char *sql, const struct slice *parameters, int count, struct err *e)

@@ -12,13 +12,11 @@
 #define PG_PARAMETERS_MAX 8
 #define PG_STATEMENTS_MAX 24
 
-/* In the message of a statement that timed out on a row lock. */
-#define PG_LOCKED "an earlier write has not finished and holds a lock"
-
 struct pg {
     const char *url;       /* borrowed */
     struct slice password; /* borrowed; may be empty */
     int timeout_ms;        /* for a silent server, and for a confirmation */
+    bool lock_timed_out;   /* a statement waited too long for a row lock; its reader clears this */
     struct pg_conn *connection;
     struct pg_result *result;                /* of the last statement */
     const char *prepared[PG_STATEMENTS_MAX]; /* on this connection */

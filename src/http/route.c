@@ -236,12 +236,21 @@ static void look(struct http_request *req, bool literal, struct found *f)
     }
 }
 
+/* Otherwise only the token gives the socket's full access, and the request is like one over TCP.
+ * Whoever sends a service key expects its limits to apply. */
+static bool socket_suffices(const struct http_request *req)
+{
+    struct slice given;
+
+    return !req->server->config.socket_requires_token && !http_is_from_open_proxy(req) &&
+           !(http_bearer(req, &given) && slice_starts(given, SLICE("tms_")));
+}
+
 int http_route_find(struct http_request *req, unsigned *allow)
 {
     struct found f = {0};
 
-    if (req->unix_socket &&
-        (req->server->config.socket_requires_token || http_is_from_open_proxy(req))) {
+    if (req->unix_socket && !socket_suffices(req)) {
         req->unix_socket = token_is_right(req, req->server->config.token);
     }
     look(req, true, &f);

@@ -27,6 +27,7 @@ struct deleting {
     struct upload_info info; /* zeroed if it is purged or damaged */
     struct delivery_view view;
     struct file_deletion deletion;
+    bool not_indexed; /* why the last attempt failed */
 };
 
 static int unknown(struct err *e)
@@ -82,7 +83,7 @@ static int check_not_archived(const struct call *call, struct err *e)
 static int identify_unindexed(const struct call *call, struct delivery_artifact *file,
                               struct err *e)
 {
-    const struct deleting *s = call->state;
+    struct deleting *s = call->state;
     bool given_up = given_up_has(call->m->data, s->id);
     struct receipt receipt;
     int r = receipt_load(call->m->uploads, slice_cstr(s->id), &receipt, e);
@@ -103,6 +104,7 @@ static int identify_unindexed(const struct call *call, struct delivery_artifact 
     }
     if (!given_up && s->info.adopted[0] == '\0') {
         r = file->project[0] == '\0' ? 0 : check_owner(call, file->project, receipt.accepted_at, e);
+        s->not_indexed = r == 0;
         return r != 0 ? r : err_set(e, ERR_STORE_BUSY, NOT_INDEXED);
     }
     memcpy(file->checksum, receipt.checksum, sizeof file->checksum);
@@ -288,6 +290,7 @@ static int attempt(struct call *call, struct err *e)
     struct deleting *s = call->state;
     int lock = -1;
 
+    s->not_indexed = false;
     s->ledger = (struct ledger){.data = call->m->data};
     int r = ledger_open(&s->ledger, e);
     r = r != 0 || s->ledger.db == NULL ? r : ledger_begin(&s->ledger, e);
@@ -318,7 +321,7 @@ static int delete_artifact(struct call *call, struct err *e)
         (void)os_poll_in(-1, INDEX_POLL_MS);
         r = attempt(call, e);
     }
-    if (r == ERR_STORE_BUSY && strcmp(e->text, NOT_INDEXED) == 0) {
+    if (s->not_indexed) {
         call->result.message = NOT_INDEXED;
     }
     return r;

@@ -134,6 +134,7 @@ static int find_delivered(struct call *call, struct err *e)
                        : persons_search_events(call, &call_input(call, "distinct_id")->text,
                                                f->is_uuid ? &f->uuid : NULL, &id, e);
     if (r == ERR_NOT_FOUND || r == ERR_ENGINE_UNAVAILABLE) {
+        jw_bool(call->details, "no_person", r == ERR_NOT_FOUND);
         return err_set(e, ERR_NOT_FOUND, "no person has this distinct id%s",
                        r == ERR_NOT_FOUND ? "" : "; its events could not be searched");
     }

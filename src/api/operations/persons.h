@@ -1,4 +1,4 @@
-/* What the operations on persons share with each other and with erase-events. */
+/* What the operations on persons share with each other and with erase-user. */
 #ifndef API_OPERATIONS_PERSONS_H
 #define API_OPERATIONS_PERSONS_H
 

@@ -124,6 +124,9 @@ static void put_state(struct call *call, const struct pipeline *p,
             : progress->catching_up ? "catching_up"
                                     : "active");
     jw_cstr(b, "reason", reason);
+    bool was_paused = strcmp(p->paused, PAUSED_RESTORED) == 0 &&
+                      slice_starts(slice_cstr(p->error), SLICE(PAUSED_EARLIER));
+    jw_cstr(b, "earlier_reason", was_paused ? p->error + strlen(PAUSED_EARLIER) : NULL);
     /* An earlier release may have stored the advice to resume. */
     bool revoked = strcmp(p->paused, PAUSED_GRANT_REVOKED) == 0;
     jw_cstr(b, "error", revoked ? GRANT_REVOKED_ADVICE : unless_empty(p->error));
@@ -365,6 +368,7 @@ static const struct field pipeline[] = {
     FIELD(TEXT, "source", "events, history or artifacts"),
     FIELD(TEXT, "state", "active, catching_up or paused"),
     FIELD(TEXT, "reason", "Why it is paused", .nullable = true),
+    FIELD(TEXT, "earlier_reason", "If restored: why it was paused before that", .nullable = true),
     FIELD(TEXT, "error", "The latest failure, while it holds up delivery", .nullable = true),
     FIELD(TEXT, "cursor", "The position it has reached in its source", .nullable = true),
     FIELD(INT, "lag_seconds", "Age of the oldest unsent data; null in responses to changes",

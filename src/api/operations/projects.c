@@ -74,8 +74,7 @@ static void put_project(struct call *call, const struct project *p)
         jw_bool(b, "enrich", true);
     }
     if (p->enrich && call->m->capture != NULL) {
-        jw_cstr(b, "country_source",
-                country_sources[capture_country_source(call->m->capture, p->enrich_from_zone)]);
+        jw_cstr(b, "country_source", country_sources[capture_country_source(call->m->capture)]);
     }
     json_put_name(b, "artifacts");
     manage_put_artifacts(b, &p->artifacts);

@@ -61,7 +61,6 @@ struct report_plan {
     bool uses_system_zone; /* instead of ClickHouse's built-in rules for the report's zone */
     bool is_small;         /* the project has few events in the session table */
     bool parses_json;      /* events_v2 has no property columns */
-    bool uses_view;        /* of {{event parts}}, which is quicker to plan below a long statement */
     bool on_shards;        /* which must select a sample themselves, or they would send all parts */
 };
 struct session_source;

@@ -98,8 +98,8 @@ static void blame_longest_input(struct manage_query *q)
 
 static void describe_failure(struct manage_query *q, struct err *e)
 {
-    if (q->report != NULL && q->clickhouse == CODE_ACCESS_DENIED && !q->text.failed &&
-        strstr(q->text.ptr, GATE_TOO_LONG) != NULL) {
+    if (q->report != NULL && q->clickhouse == CODE_ACCESS_DENIED &&
+        q->sql.len > GATE_SQL_BYTES_MAX) {
         blame_longest_input(q);
     }
     if (q->viewer && q->clickhouse != 0) { /* ClickHouse may quote the SQL, or stored values */

@@ -33,9 +33,6 @@
 #define MAY_BE_SAMPLED \
     "(sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}"
 
-#define VIEW_RETRY_NS (600 * NS_PER_S)
-static _Atomic uint64_t view_retry_ns;
-
 void query_report_put(struct buf *sql, const struct query_report *report,
                       const struct report_plan *plan, const struct session_source *source)
 {
@@ -47,19 +44,19 @@ void query_report_put(struct buf *sql, const struct query_report *report,
         source != NULL && source->stored != 0 ? report->kept_parts : report->kept_events;
     struct buf columns = {0};
     char share[16], period[128];
+    /* A view is quicker to plan below a long statement. */
     const struct sql_scope view = {
         NULL,
         SQL_VALUES({"event parts",
                     .sql = "SELECT {{part columns}} FROM " PROPERTY_DATABASE "." EVENT_PARTS_VIEW}),
         &derived_from_column_view};
-    const struct sql_scope *of_source = plan->uses_view ? &view : view.outer;
     const struct sql_scope scope = {
         NULL,
         SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
                    {"near the period", .sql = period},
                    {"and is wanted", .sql = source_samples ? " AND " MAY_BE_SAMPLED : ""},
                    {"source", .sql = source != NULL ? source->sql.ptr : "{{event parts}}"}),
-        source != NULL ? of_source : &derived_from_one_parse};
+        source != NULL ? &view : &derived_from_one_parse};
 
     (void)snprintf(share, sizeof share, "%u", plan->share);
     int n = snprintf(period, sizeof period, "began < toDateTime64(%lld, 6)",
@@ -91,24 +88,6 @@ void query_report_put(struct buf *sql, const struct query_report *report,
         buf_put_slice(sql, on_events ? report->on_events : report->on_parts);
     }
     buf_free(&columns);
-}
-
-/* An external server's views, or its readers' rights, can be those of an earlier release. Shards
- * can also have the view from the time of one server, which lacks _shard_num. */
-static bool give_up_view(struct manage_query *q)
-{
-    bool unusable = q->clickhouse == CODE_UNKNOWN_TABLE || q->clickhouse == CODE_ACCESS_DENIED ||
-                    (q->clickhouse == CODE_UNKNOWN_IDENTIFIER && q->plan->on_shards);
-
-    if (!q->plan->uses_view || !unusable) {
-        return false;
-    }
-    log_line(LOG_WARN, "query",
-             "reports are slower, because they cannot read " EVENT_PARTS_VIEW " (code %d)",
-             q->clickhouse);
-    q->plan->uses_view = false;
-    view_retry_ns = os_clock_mono_ns() + VIEW_RETRY_NS;
-    return true;
 }
 
 static unsigned choose_share(const struct session_source *source, uint64_t events_max)
@@ -144,13 +123,10 @@ static bool system_has_newer_zone(const struct manage_query *q)
     return strcmp(installed.text, LIBRARY_TZDATA_VERSION) > 0 && tzdata_has_zone(q->report->zone);
 }
 
-static enum report_source choose_source(const struct query_report *report, bool uses_view,
+static enum report_source choose_source(const struct query_report *report,
                                         const struct session_source *source)
 {
-    bool has_parts = source->sql.len != 0 && report->on_parts.len != 0;
-    bool parts_help = source->stored != 0 || report->on_events.len == 0 || uses_view;
-
-    return has_parts && parts_help ? FROM_PARTS : FROM_EVENTS;
+    return source->sql.len != 0 && report->on_parts.len != 0 ? FROM_PARTS : FROM_EVENTS;
 }
 
 /* What a report has read in order to plan. */
@@ -175,13 +151,11 @@ static struct report_plan exact_plan(const struct manage_query *q, struct source
         .checks_views = report->variants[0].len != 0,
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(manage_query_table(q), &period, &q->m->cancel, parts);
-    bool uses_view = os_clock_mono_ns() >= view_retry_ns;
-    return (struct report_plan){.source = choose_source(report, uses_view, parts),
+    return (struct report_plan){.source = choose_source(report, parts),
                                 .share = choose_share(parts, period.events_max * parts->threads),
                                 .uses_system_zone = system_has_newer_zone(q),
                                 .is_small = parts->stored < SAMPLE_EVENTS_MIN,
                                 .parses_json = parts->sql.len == 0,
-                                .uses_view = uses_view,
                                 .on_shards = spans_shards(q->m->clickhouse)};
 }
 
@@ -269,12 +243,12 @@ static enum visit_verdict judge_visits(const struct manage_query *q,
     return visit_table_check(&period, visits, count, strtoull(rest, NULL, 10));
 }
 
-/* After a run on the parts: tries them without the view, then as they are now, then the events. */
+/* After a run on the parts: tries them as they are now, then the events. */
 static bool next_source(struct manage_query *q, struct session_source *parts)
 {
     bool stands = manage_query_stands(q, parts);
 
-    if (!stands && (give_up_view(q) || session_table_read_again(manage_query_table(q), parts))) {
+    if (!stands && session_table_read_again(manage_query_table(q), parts)) {
         return true;
     }
     if (q->code == 0 || manage_query_lacks_grant(q)) {
@@ -312,7 +286,7 @@ static bool next_plan(struct manage_query *q, struct sources *sources)
     }
     plan->is_reduced = true;
     plan->share *= RETRY_SHARE;
-    plan->source = choose_source(q->report, plan->uses_view, &sources->parts);
+    plan->source = choose_source(q->report, &sources->parts);
     return true;
 }
 

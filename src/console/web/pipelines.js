@@ -23,9 +23,8 @@ const REASONS = {
 };
 
 /** @param {Json} pipeline */
-function pauseReason({ reason, error }) {
-  if (reason === 'restored' && error?.endsWith(': grant_revoked'))
-    return `${REASONS.grant_revoked} ${REASONS.restored}`;
+function pauseReason({ reason, earlier_reason }) {
+  if (earlier_reason === 'grant_revoked') return `${REASONS.grant_revoked} ${REASONS.restored}`;
   return REASONS[reason] ?? reason;
 }
 

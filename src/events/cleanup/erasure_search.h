@@ -1,4 +1,4 @@
-/* erasure_search: what the erasure job and the paged erase-events share to find a user's events. */
+/* erasure_search: how an erasure finds a user's delivered events. */
 #ifndef CLEANUP_ERASURE_SEARCH_H
 #define CLEANUP_ERASURE_SEARCH_H
 

@@ -12,6 +12,7 @@
 
 #include "base/log.h"
 #include "base/problem.h"
+#include "base/text.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/fixed_settings.h"
 #include "events/clickhouse/shard_views.h"
@@ -285,8 +286,7 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
         find_deduplicate_insert(c, cancel, r);
     }
     /* The other connections must not go on with a table that this one refuses. */
-    bool blocked = slice_starts(slice_cstr(r->text), SLICE("blocked"));
-    if (a != NULL && !atomic_exchange(&a->blocked[shard_index(&c->to)], blocked) && blocked) {
+    if (a != NULL && !atomic_exchange(&a->blocked[shard_index(&c->to)], r->blocked) && r->blocked) {
         a->changes++;
     }
     if (r->verdict == SINK_DELIVERED && c->to.table_checked != NULL) {
@@ -324,9 +324,8 @@ static const struct problem_kind unsafe = {
     .remedy = "Correct what the detail names; see the section on an existing table in "
               "docs/operations/clickhouse.md. The check is repeated about every minute."};
 
-#define FEW_REPLICAS "the tables have "
-
-/* Yields the warning, or an empty line. */
+/* Yields what puts data at risk, a tab, and the number of replicas if there are too few. Both may
+ * be empty. */
 static const char replication_sql[] =
     "WITH (SELECT min(total_replicas) FROM system.replicas WHERE database = '" EVENTS_DATABASE "') "
     "AS replicas, minIf(name, NOT match(engine, '^(Replicated|Shared)')) AS single, "
@@ -334,46 +333,52 @@ static const char replication_sql[] =
     "'min_compressed_bytes_to_fsync_after_fetch = [^0]')) AS unsynced "
     "SELECT multiIf(single != '', concat('the table ', single, ' is not replicated'), "
     "unsynced != '', concat('the table ', unsynced, "
-    "' lacks the setting min_compressed_bytes_to_fsync_after_fetch'), "
-    "replicas IN (1, 2) AND countIf(engine LIKE 'Shared%') = 0, "
-    "concat('" FEW_REPLICAS "', toString(replicas), "
-    "' of the 3 replicas needed to keep delivering after the loss of a server'), '') "
+    "' lacks the setting min_compressed_bytes_to_fsync_after_fetch'), ''), "
+    "if(replicas IN (1, 2) AND countIf(engine LIKE 'Shared%') = 0, toString(replicas), '') "
     "FROM system.tables WHERE database = '" EVENTS_DATABASE "' "
     "AND name IN (" PERSON_TABLES(QUOTED_NAME) "'" EVENTS_TABLE "') FORMAT TSVRaw";
 
-static void warn_about_replication(struct clickhouse *c, const atomic_bool *cancel,
+/* True if the warning is only of too few replicas. That can stop delivery, but puts no data at
+ * risk, so it raises no alert. */
+static bool warn_about_replication(struct clickhouse *c, const atomic_bool *cancel,
                                    struct sink_result *r)
 {
-    struct buf warning = {0};
+    struct buf row = {0};
     struct sink_result checked;
-    if (!run(c, "the replica check", replication_sql, cancel, &warning, &checked)) {
+    bool harmless = false;
+    if (!run(c, "the replica check", replication_sql, cancel, &row, &checked)) {
         (void)snprintf(r->text, sizeof r->text, "warning: %.190s", checked.text);
-    } else if (warning.len > 1 && c->saw_summary) {
-        (void)snprintf(r->text, sizeof r->text, "warning: %.*s", (int)warning.len - 1, warning.ptr);
-    }
-    buf_free(&warning);
-}
+    } else if (row.len > 1 && c->saw_summary) {
+        struct slice replicas = slice_of(row.ptr, row.len - 1);
+        struct slice risk = text_take_until(&replicas, '\t');
 
-/* Too few replicas can stop delivery, but put no data at risk, so they raise no alert. */
-static void report_warning(const struct clickhouse *c, const char *text)
-{
-    char subject[SHARD_SUBJECT_BYTES];
-
-    clickhouse_subject(c, subject);
-    if (text[0] == '\0' || slice_starts(slice_cstr(text), SLICE("warning: " FEW_REPLICAS))) {
-        problem_clear(&unsafe, subject);
-    } else {
-        problem_raise(&unsafe, subject, "%s", text + strlen("warning: "));
+        harmless = risk.len == 0 && replicas.len != 0;
+        if (harmless) {
+            (void)snprintf(r->text, sizeof r->text,
+                           "warning: the tables have %.*s of the 3 replicas needed to keep "
+                           "delivering after the loss of a server",
+                           (int)replicas.len, replicas.ptr);
+        } else if (risk.len != 0) {
+            (void)snprintf(r->text, sizeof r->text, "warning: %.*s", (int)risk.len, risk.ptr);
+        }
     }
+    buf_free(&row);
+    return harmless;
 }
 
 void clickhouse_check_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r)
 {
-    if (clickhouse_recheck_table(c, cancel, r)) {
-        create_view(c, cancel);
-        if (c->replicated && r->text[0] == '\0') {
-            warn_about_replication(c, cancel, r);
-        }
-        report_warning(c, r->text);
+    char subject[SHARD_SUBJECT_BYTES];
+
+    if (!clickhouse_recheck_table(c, cancel, r)) {
+        return;
+    }
+    create_view(c, cancel);
+    bool harmless = c->replicated && r->text[0] == '\0' && warn_about_replication(c, cancel, r);
+    clickhouse_subject(c, subject);
+    if (r->text[0] == '\0' || harmless) {
+        problem_clear(&unsafe, subject);
+    } else {
+        problem_raise(&unsafe, subject, "%s", r->text + strlen("warning: "));
     }
 }

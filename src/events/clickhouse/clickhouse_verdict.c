@@ -24,6 +24,7 @@ enum {
     SMALLER = 2,    /* fewer rows at a time may pass */
     QUOTE = 8,      /* the message names a setting and holds no event data */
     AMBIGUOUS = 16, /* a damaged request or a changed table gives this code too */
+    BLOCKED = 32,   /* the operator must change the table or the server */
     SLOW = 4        /* wait longer than the first steps of the backoff */
 };
 
@@ -45,15 +46,15 @@ static const struct known {
     {117, SINK_REJECTED, AMBIGUOUS, "rows refused: a field is unknown or wrong"},
     {376, SINK_REJECTED, AMBIGUOUS, "rows refused: a UUID cannot be parsed"},
     /* the table or the schema */
-    {60, SINK_RETRY, PREPARE, "blocked: unknown table"},
-    {81, SINK_RETRY, PREPARE, "blocked: unknown database"},
-    {16, SINK_RETRY, PREPARE, "blocked: the table lacks a column"},
-    {47, SINK_RETRY, PREPARE, "blocked: unknown identifier"},
-    {62, SINK_RETRY, PREPARE, "blocked: syntax error in the statement"},
-    {115, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is unknown"},
-    {452, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is constrained"},
-    {472, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is read-only"},
-    {CODE_SESSION_NOT_FOUND, SINK_RETRY, PREPARE,
+    {60, SINK_RETRY, PREPARE | BLOCKED, "blocked: unknown table"},
+    {81, SINK_RETRY, PREPARE | BLOCKED, "blocked: unknown database"},
+    {16, SINK_RETRY, PREPARE | BLOCKED, "blocked: the table lacks a column"},
+    {47, SINK_RETRY, PREPARE | BLOCKED, "blocked: unknown identifier"},
+    {62, SINK_RETRY, PREPARE | BLOCKED, "blocked: syntax error in the statement"},
+    {115, SINK_RETRY, PREPARE | QUOTE | BLOCKED, "blocked: a setting is unknown"},
+    {452, SINK_RETRY, PREPARE | QUOTE | BLOCKED, "blocked: a setting is constrained"},
+    {472, SINK_RETRY, PREPARE | QUOTE | BLOCKED, "blocked: a setting is read-only"},
+    {CODE_SESSION_NOT_FOUND, SINK_RETRY, PREPARE | BLOCKED,
      "blocked: consecutive requests reached different servers. Several servers need a replicated "
      "table"},
     {CODE_SESSION_IS_LOCKED, SINK_RETRY, PREPARE, "an earlier request is still running"},
@@ -241,8 +242,10 @@ void clickhouse_name_error(const struct net_answer *a, struct slice sql, struct 
 void clickhouse_block(struct sink_result *r, const char *format, ...)
 {
     va_list args;
-    *r = (struct sink_result){
-        .verdict = SINK_RETRY, .prepare = true, .text = "blocked: " TABLE_NAME " "};
+    *r = (struct sink_result){.verdict = SINK_RETRY,
+                              .prepare = true,
+                              .blocked = true,
+                              .text = "blocked: " TABLE_NAME " "};
     size_t used = strlen(r->text);
     va_start(args, format);
     (void)vsnprintf(r->text + used, sizeof r->text - used, format, args);
@@ -254,6 +257,7 @@ static void set(struct sink_result *r, enum sink_verdict verdict, int code, unsi
     r->verdict = verdict;
     r->code = code;
     r->prepare = (flags & PREPARE) != 0;
+    r->blocked = (flags & BLOCKED) != 0;
     r->ambiguous = (flags & AMBIGUOUS) != 0;
     r->smaller = (flags & SMALLER) != 0;
     r->retry_ms = (flags & SLOW) != 0 ? SLOW_MS : 0;
@@ -309,7 +313,7 @@ static void judge_status(const struct net_answer *a, struct sink_result *r)
         break;
     case 404:
         what = "blocked: not found";
-        flags = PREPARE;
+        flags = PREPARE | BLOCKED;
         break;
     case 413:
         what = "the request is too large for the destination";

@@ -30,6 +30,7 @@ struct sink_result {
     uint64_t retry_ms; /* 0: the runner's own backoff */
     int code;          /* the far side's own number, 0: none */
     bool prepare;      /* the destination may have changed: prepare before the next send */
+    bool blocked;      /* RETRY: the destination is unfit until its operator changes it */
     bool smaller;      /* RETRY: fewer rows at a time may pass */
     bool ambiguous;    /* REJECTED: the request or the table may be at fault instead of a row */
     bool unclassified; /* RETRY, UNKNOWN: an unlisted code, which a row's content may cause */

@@ -40,7 +40,7 @@ struct capture *capture_new(struct store *store, const struct capture_options *o
 void capture_attach(struct capture *c, struct store *store);
 /* Where enrichment finds countries. Time zones serve only without a header and a database. */
 enum country_source { COUNTRY_FROM_ADDRESS, COUNTRY_FROM_ZONE, COUNTRY_NONE };
-enum country_source capture_country_source(const struct capture *c, bool allows_zones);
+enum country_source capture_country_source(const struct capture *c);
 /* Where UUIDs with a pruned receipt are looked up. Borrowed; may be NULL. */
 struct clickhouse_options;
 void capture_set_clickhouse(struct capture *c, const struct clickhouse_options *target);

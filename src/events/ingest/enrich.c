@@ -107,12 +107,12 @@ static void copy_until(struct buf *out, const char **at, struct slice value)
 
 /* ---- what to add ---- */
 
-enum country_source capture_country_source(const struct capture *c, bool allows_zones)
+enum country_source capture_country_source(const struct capture *c)
 {
     if (c->options.country_header[0] != '\0' || c->options.countries != NULL) {
         return COUNTRY_FROM_ADDRESS;
     }
-    return allows_zones && c->options.zone_countries != NULL ? COUNTRY_FROM_ZONE : COUNTRY_NONE;
+    return c->options.zone_countries != NULL ? COUNTRY_FROM_ZONE : COUNTRY_NONE;
 }
 
 /* The event's time zone, or empty. It is unescaped, because some SDKs write "Europe\/Berlin". */
@@ -139,7 +139,7 @@ static void find_country(struct enricher *n, const struct capture_batch *b)
     if (n->property[COUNTRY].len > 0 || slice_eq(n->property[NO_COUNTRY], SLICE("true"))) {
         return;
     }
-    if (capture_country_source(b->c, b->project->enrich_from_zone) == COUNTRY_FROM_ZONE) {
+    if (capture_country_source(b->c) == COUNTRY_FROM_ZONE) {
         (void)zone_countries_find(b->c->options.zone_countries, read_zone(n), code);
     } else if (is_null(n->property[ADDRESS])) {
         /* The sender of past events is not the visitor. */

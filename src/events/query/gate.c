@@ -190,7 +190,7 @@ bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
     struct sql_token first;
 
     if (sql.len > GATE_SQL_BYTES_MAX) {
-        return refuse(reason, GATE_TOO_LONG, (struct slice){0});
+        return refuse(reason, "the statement is too long; the limit is 200 KiB", (struct slice){0});
     }
     if (sql.len != 0 && memchr(sql.ptr, '\0', sql.len) != NULL) {
         return refuse(reason, "the statement has a NUL byte in it", (struct slice){0});

@@ -13,7 +13,6 @@
 #include "base/slice.h"
 
 #define GATE_SQL_BYTES_MAX 204800u /* below the engine's own max_query_size */
-#define GATE_TOO_LONG      "the statement is too long; the limit is 200 KiB"
 #define GATE_REASON_BYTES  200u
 
 /* Of the text alone: begins with SELECT, WITH or '('; no odd names; not too long. */

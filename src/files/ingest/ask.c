@@ -206,6 +206,9 @@ static void receipt_done(void *ctx, struct http_request *req)
         http_answer_error(req, ERR_NOT_ACCEPTED, "the upload is not accepted yet", none);
     } else if (out->code == ERR_UPLOAD_NOT_FOUND) {
         http_answer_error(req, ERR_NOT_FOUND, out->text, none);
+    } else if (out->code == ERR_GONE &&
+               slice_starts(slice_cstr(out->text), SLICE(UPLOAD_REASON_MISMATCH))) {
+        http_answer_error(req, ERR_GONE, out->text, SLICE("\"checksum_mismatch\":true"));
     } else {
         http_answer_error(req, out->code, out->text,
                           out->code == ERR_GONE ? buf_slice(&archived) : none);

@@ -141,6 +141,8 @@ int receipt_load(struct uploads *us, struct slice id, struct receipt *out,
                  struct err *e) MUST_CHECK;
 /* Parses the bytes of a receipt file. */
 int receipt_parse(struct slice json, struct receipt *out, struct err *e) MUST_CHECK;
+/* Begins the reason for a checksum mismatch. It is a stored marker, so it must never change. */
+#define UPLOAD_REASON_MISMATCH "declared "
 /* True when the upload was refused for good; reason (UPLOAD_REASON_MAX) is for the client. */
 bool upload_gone(struct uploads *us, struct slice id, char reason[UPLOAD_REASON_MAX]);
 

@@ -67,7 +67,7 @@ static int refuse(struct upload *u, const char *found, const char *how, struct e
 {
     char reason[UPLOAD_REASON_MAX];
     struct err why;
-    (void)snprintf(reason, sizeof reason, "declared %s%s, %s blake3:%s",
+    (void)snprintf(reason, sizeof reason, UPLOAD_REASON_MISMATCH "%s%s, %s blake3:%s",
                    u->info.checksum[0] != '\0' ? "blake3:" : "nothing", u->info.checksum, how,
                    found);
     int r = upload_gone_commit(u, reason, &why);

@@ -21,7 +21,8 @@
     "the creator's key or grant was revoked; delete the pipeline unless you still trust its " \
     "destination"
 
-/* Begins the error of a restored pipeline that was not running. The earlier reason follows. */
+/* Begins the error of a restored pipeline that was not running. The earlier reason follows.
+ * It is a stored marker, so its text must never change. */
 #define PAUSED_EARLIER "paused before the restore: "
 /* An SQL expression on a row of pipelines: that reason, or NULL. */
 #define PIPELINE_EARLIER_PAUSE                                                 \

@@ -215,8 +215,7 @@ static int take_project(struct control_snapshot *c, struct sqlite3_stmt *st, str
                           .created_ms = sqlite3_column_int64(st, 3),
                           .cookieless = sqlite3_column_int(st, 7) != 0,
                           .cookieless_visitor_day = sqlite3_column_int(st, 8) != 0,
-                          .enrich = sqlite3_column_type(st, 9) != SQLITE_NULL,
-                          .enrich_from_zone = sqlite3_column_int(st, 9) != 0};
+                          .enrich = sqlite3_column_int(st, 9) != 0};
     c->any_reads_visitors |= p->cookieless || p->enrich;
     r = take_text(p->name, sizeof p->name, db_column(st, 1), e);
     if (r == 0) {
@@ -333,7 +332,7 @@ static int read_snapshot(struct sqlite3 *db, struct control_snapshot *out, struc
                      "SELECT id, name, title, created_ms, sink, directory, settings,"
                      " id IN (SELECT project FROM cookieless_projects),"
                      " id IN (SELECT project FROM cookieless_projects WHERE visitor_day),"
-                     " (SELECT from_zone FROM enriched_projects WHERE project = id),"
+                     " id IN (SELECT project FROM enriched_projects),"
                      " (SELECT iif(json_valid(rules), rules, '{\"damaged\":true}')"
                      " FROM report_exclusions WHERE project = id),"
                      " (SELECT zone FROM project_time_zones WHERE project = id),"

@@ -92,7 +92,7 @@ struct project {
     int64_t created_ms;
     struct artifact_destination artifacts;
     bool cookieless, cookieless_visitor_day;
-    bool enrich, enrich_from_zone;
+    bool enrich;
     char time_zone[PROJECT_ZONE_MAX + 1]; /* empty if none was set */
     char *exclude;                        /* as in exclusions.h, or NULL */
     const char *page_groups;              /* a JSON array that passes page_groups_check, or NULL */

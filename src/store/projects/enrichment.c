@@ -6,8 +6,7 @@
 
 int enrichment_set(struct store *s, int64_t project, bool enabled, struct err *e)
 {
-    const char *sql = enabled ? "INSERT INTO enriched_projects VALUES(?1, 1)"
-                                " ON CONFLICT(project) DO UPDATE SET from_zone = 1"
+    const char *sql = enabled ? "INSERT OR IGNORE INTO enriched_projects VALUES(?1, 1)"
                               : "DELETE FROM enriched_projects WHERE project = ?1";
     int r = control_check_project(s, project, e);
 

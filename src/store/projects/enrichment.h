@@ -5,8 +5,7 @@
 #include "store/store.h"
 
 #define SCHEMA_ENRICHMENT "CREATE TABLE enriched_projects(project INTEGER PRIMARY KEY) STRICT;"
-/* Whether countries may come from time zones. An upgrade must not start to collect them, so a
- * project that is already enriched has 0 until enrichment is turned on again. */
+/* Nothing reads this column. */
 #define SCHEMA_ENRICHMENT_FROM_ZONE \
     "ALTER TABLE enriched_projects ADD COLUMN from_zone INTEGER NOT NULL DEFAULT 0;"
 

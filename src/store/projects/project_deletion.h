@@ -11,6 +11,7 @@
 #define PROJECT_IS_LIVE(id) id " NOT IN (SELECT project FROM project_deletions)"
 #define DELETION_FIRST_STEP "uploads"
 /* Starts the error of a step that waits for the operator. */
+/* It is a stored marker, so its text must never change. */
 #define DELETION_HELD "needs review: "
 
 struct project_deletion {

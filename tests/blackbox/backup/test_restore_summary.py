@@ -183,6 +183,7 @@ def test_only_pipelines_that_were_running_with_a_valid_key_are_resumed(start, re
     _, back_up = commands(client.server, workdir)
     assert [hook.show()["reason"] for hook in (running, paused, contractor)] == ["restored"] * 3
     assert contractor.show()["error"] == "paused before the restore: grant_revoked"
+    assert contractor.show()["earlier_reason"] == "grant_revoked"
     assert "delete the pipeline unless" in contractor.do("resume", 409)["message"]
     back_up()
     assert pipeline_steps(workdir, "twice") == [("show", f"{what}, which stays paused (restored)"), *stopped]

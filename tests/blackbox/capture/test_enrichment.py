@@ -168,7 +168,7 @@ def test_a_server_with_another_source_ignores_the_zone(shared):
             assert (country_source(project), countries_of(project, ["Asia/Tokyo"])) == ("address", {"Asia/Tokyo": None})
 
 
-def test_a_project_enriched_before_the_upgrade_uses_zones_once_it_is_turned_on_again():
+def test_a_project_enriched_before_the_upgrade_uses_zones():
     with serving() as running:
         server, renewed, untouched = running.server, enriched(running), enriched(running)
         assert server.stop() == 0
@@ -179,9 +179,9 @@ def test_a_project_enriched_before_the_upgrade_uses_zones_once_it_is_turned_on_a
         server.cli("project", "set", untouched.name, "--timezone", "Asia/Tokyo", check=0)
         server.kill()
         server.start()
-        for project, source, code in ((renewed, "timezone", "JP"), (untouched, "none", None)):
+        for project in renewed, untouched:
             project.batch([event({"$timezone": "Asia/Tokyo", "$os": "iOS"})])
-            assert (country_source(project), stored(project)[0].get(COUNTRY)) == (source, code)
+            assert (country_source(project), stored(project)[0].get(COUNTRY)) == ("timezone", "JP")
             assert profile(project)["$os"] == "iOS"
 
 

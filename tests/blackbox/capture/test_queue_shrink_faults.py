@@ -40,9 +40,9 @@ def test_a_released_queue_migrates_on_a_disk_without_space(small_disk, make_serv
         if free_kib == 0:  # the queue is closed, so the server cannot tell whether a key is limited to some sources
             key = {"Authorization": "Bearer tms_any"}
             for response in (server.get("/v1/events", headers=key), server.get("/v1/streams", headers=key),
-                             server.append(batch("b"), headers=key)):
+                             server.append(batch("b"), headers=key), server.get("/v1/events", headers=key, unix=True)):
                 assert response.status == 429 and b"keys cannot be verified" in response.body
-            assert server.get("/v1/events").status == server.get("/v1/events", headers=key, unix=True).status == 200
+            assert server.get("/v1/events").status == server.get("/v1/events", unix=True).status == 200
         server.kill()
     assert "the queue is waiting for disk space" in (workdir / "serve-0.log").read_text()
     leave_free(small_disk / "ballast", 0)

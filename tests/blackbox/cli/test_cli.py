@@ -850,7 +850,7 @@ def test_streams_answers_that_cannot_be_believed(tmp_path, answer, words):
     assert words in done.stderr
 
 
-STATUS = {"version": "0.1.0", "uptime_ms": 7_500_000,
+STATUS = {"version": "0.1.0", "uptime_ms": 7_500_000, "problems": [],
           "frontier": {"event_id": event_id(6), "events": 7, "chain_head": "ab" * 32},
           "journal": {"bytes": 3 << 20, "generations": 2, "poisoned": False, "no_space": False, "cause": None}}
 
@@ -871,7 +871,8 @@ def test_status(tmp_path):
 
 
 def test_status_units(tmp_path):
-    with Fake(lambda r: Reply(200, {"up_ms": 5999, "bytes": 1023, "wait_ms": 7, "note": "n" * 700}), tmp_path) as fake:
+    with Fake(lambda r: Reply(200, {"up_ms": 5999, "bytes": 1023, "wait_ms": 7, "note": "n" * 700, "problems": []}),
+              tmp_path) as fake:
         shown = dict(line.split(None, 1) for line in run("status", *fake.options).stdout.decode().splitlines())
     assert (shown["up_ms"], shown["bytes"], shown["wait_ms"]) == ("5999 (5 s)", "1023", "7")
     assert shown["note"] == "n" * 600 + "..."
@@ -879,20 +880,15 @@ def test_status_units(tmp_path):
 
 @pytest.mark.parametrize("options", [[], ["--json"]])
 def test_status_of_a_server_in_trouble(tmp_path, options):
-    state = {**STATUS, "journal": {**STATUS["journal"], "poisoned": True, "cause": "fdatasync tail.ndjson: Input/output error"}}
-    with Fake(lambda r: Reply(200, state), tmp_path) as fake:
-        done = run("status", *fake.options, *options)
-        assert done.returncode == 1
-        assert b"poisoned" in done.stdout
-        assert b"nothing is acknowledged until a restart: fdatasync tail.ndjson" in done.stderr
-        state["journal"].update(poisoned=False, no_space=True, cause="12 MiB left")
-        done = run("status", *fake.options, *options)
-        assert done.returncode == 0
-        assert b"out of space and refuses writes: 12 MiB left" in done.stderr
+    problem = {"code": "a_code", "title": "Writes fail", "detail": "12 MiB left", "remedy": "Act."}
+    with Fake(lambda r: Reply(200, {**STATUS, "problems": [problem]}), tmp_path) as fake:
+        for problem["critical"], code in (True, 1), (False, 0):
+            done = run("status", *fake.options, *options)
+            assert done.returncode == code and b"poisoned" in done.stdout and b"12 MiB left" in done.stderr
 
 
 @pytest.mark.parametrize("answer, words", [
-    (Reply(200, b'{"journal":{"bytes":1,x}}'), b"is not a status"),
+    (Reply(200, b'{"problems":[],"journal":{"bytes":1,x}}'), b"is not a status"), (Reply(200, b"{}"), b"is not a status"),
     (Reply(200, b"[]"), b"is not a status"), (Reply(200, b'{"a":'), b"is not a status"), (error(404, "not_found"), b"returned 404"),
     (Reply(200, b"x" * (17 << 20)), b"exceeds this client's size limit"),
 ])

@@ -14,6 +14,7 @@ from compared_answers import first_difference
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
+FALLBACK = "failed on the session table"
 VIEW, LOCAL_VIEW = "q_columns.event_parts_v4", "q_local_columns.event_parts_v4"
 PAUSES, SAMPLE = "ASOF LEFT JOIN", "sender IN (SELECT sender FROM links)"
 LONG_AGO = "toDateTime('2025-03-04 00:00:00', 'UTC')"
@@ -72,7 +73,7 @@ class Pair:
         return self.statements[-1]
 
     def restart(self):
-        """The server then creates missing views, and tries the view of event parts again."""
+        """The server then creates missing views."""
         assert self.server.stop() == 0
         self.server.start().settle()
 
@@ -82,7 +83,7 @@ def pairs():
     with contextlib.ExitStack() as stack:
         sharded, single = (stack.enter_context(serving(engine, "--query-table", "on", env=EAGER))
                            for engine in ("shards", "external"))
-        sharded.statements, sharded.refused = [], {}
+        sharded.statements, sharded.refused, sharded.fallbacks = [], {}, 0
         made = [Pair(sharded, single, f"shop{n}") for n in range(13)]  # readers are installed once
         for server in sharded, single:
             server.allow_queries()
@@ -108,7 +109,7 @@ def pair(pairs):
     taken = pairs.pop()
     yield taken
     taken.server.refused.clear()
-    assert "failed on the session table" not in taken.server.log
+    assert taken.server.log.count(FALLBACK) == taken.server.fallbacks
 
 
 @pytest.mark.parametrize("index", [0, 1])
@@ -183,12 +184,15 @@ def test_a_sample_is_selected_once_in_each_branch_of_its_source(pair):
         assert check_sample() == (1, 1, False)
 
 
-def check_without_view(pair):
+def check_without_view(pair, problems=()):
     with pair.paused():
         pair.insert_views(1, "now64(3)")
         statement = pair.check(sessions=42)
-        assert VIEW not in statement and "session_parts" in statement
-    assert pair.sites[0].problems() == {}
+        assert VIEW not in statement and "session_parts" not in statement
+    assert set(pair.sites[0].problems()) == set(problems)
+    logged, before = pair.server.log.count(FALLBACK), pair.server.fallbacks
+    pair.server.fallbacks = logged
+    assert (logged == before) == bool(problems)  # either the status or the log tells of it
 
 
 def test_only_the_second_shard_lacks_the_view(pair):
@@ -226,7 +230,7 @@ def test_only_the_second_shards_readers_lack_the_right_to_the_view(pair):
     second.write("users.d", xml.replace("event_parts_v4", "event_parts_v3"))
     second.restart()
     pair.restart()
-    check_without_view(pair)
+    check_without_view(pair, ["query_table_unused"])
     second.write("users.d", xml)
     second.restart()
     pair.restart()

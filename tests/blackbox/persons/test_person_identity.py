@@ -113,7 +113,7 @@ def test_every_person_id_of_a_view_works_in_the_commands(client):
         "person_id": ids["find"], "version": "0", "is_identified": False, "created_at": "2020-09-13T12:26:40.000Z",
         "properties": {}, "distinct_ids": ["find"]}
     other.find(ids["find"], 404)
-    other.call("erase-events", "erasures", 404, {"person_id": ids["find"]})
+    other.call("erase-user", "user-erasures", 404, {"user": ids["find"], "by": "person_id"})
     client.cli("update", ids["update"], "--set", '{"a":1}', "--expected-version", "0")
     client.cli("merge", "--from", ids["from"], "--into", ids["into"], "--yes")
     client.cli("delete", ids["delete"], "--yes")
@@ -155,7 +155,7 @@ def test_a_rebuild_waits_for_queued_events_and_blocks_erasure_until_it_ends(clie
         pages = [client.call("rebuild-persons", "persons/rebuild", 202, {}) for _ in range(2)]
         assert pages[1] == {"events": 0, "done": False, "undelivered": 1}
         assert client.status()["rebuilding"]
-        client.call("erase-events", "erasures", 409, {"distinct_id": "ann"})
+        client.call("erase-user", "user-erasures", 409, {"user": "ann", "by": "distinct_id"})
         client.send(event("ann", set={"live": 1}))
     client.cli("build", "--page-size", "2")
     client.settle()

@@ -61,18 +61,13 @@ def test_a_native_event_changes_persons_only_if_it_has_a_type(client):
     assert client.profiles() == {"bob": {"plan": "pro"}, "cy phone": {"plan": "team"}}
 
 
-def erase_pages(client, person, cursor=None, pages=100):
-    """Returns the number of deletions of each page, and the next cursor."""
-    deleted = []
-    while len(deleted) < pages and (cursor or not deleted):
-        body = {"person_id": person} | ({"cursor": cursor} if cursor else {})
-        page = client.call("erase-events", "erasures", 202, body)
-        deleted.append(page["deleted"])
-        cursor = page["next_cursor"]
-    return deleted, cursor
+def start_erasure(client, person):
+    """Returns a function that shows the erasure."""
+    started = client.call("erase-user", "user-erasures", 202, {"user": person, "by": "person_id"})
+    return lambda: client.call("get-user-erasure", f"user-erasures/{started['erasure_id']}", 200)
 
 
-def test_a_page_of_an_erasure_covers_many_ids(client):
+def test_an_erasure_covers_many_ids(client):
     devices = [f"{n:03}" + "é" * 90 for n in range(200)]  # too long for one group
     client.send(*(identify("ann", device) for device in devices), *map(event, devices), event("bob"))
     client.settle()
@@ -80,25 +75,27 @@ def test_a_page_of_an_erasure_covers_many_ids(client):
     client.request("POST", "/batch/", {"api_key": client.token, "batch": invalid})
     with client.paused():
         client.send(event(devices[7]), event(devices[190]))
-        deleted, _ = erase_pages(client, client.find("ann")["person_id"])
-    assert (len(deleted), sum(deleted), deleted[1], deleted[5]) == (8, 402, 1, 1)
+        shown = start_erasure(client, client.find("ann")["person_id"])
+    wait_for(lambda: shown()["state"] == "done", "the erasure")
+    assert (shown()["ids"], shown()["deleted"]) == (201, 402)
     client.settle()
     assert [row["distinct_id"] for row in client.view("events")] == ["bob"]
     assert [json.loads(row["text"]) for row in client.request("GET", "rejected").json["rejected"]] == invalid[2:]
     client.find("ann", 404)
 
 
-@pytest.mark.parametrize("cursor_without_count", [False, True])
-def test_an_erasure_searches_every_phase_for_an_id_that_joins_late(client, cursor_without_count):
+def test_an_erasure_searches_every_phase_for_an_id_that_joins_late(client):
     client.send(identify("ann", "phone"))
     client.settle()
     person = client.find("ann")["person_id"]
     with client.paused():
-        _, cursor = erase_pages(client, person, pages=3)
+        client.send(event("phone"))  # the erasure waits for this event's tombstone
+        shown = start_erasure(client, person)
+        wait_for(lambda: shown()["step"] == "delivered", "the search of the queue")
         client.send(event("tablet"))
         client.send(identify("tablet", "watch"))
         client.cli("merge", "--from", client.find("tablet")["person_id"], "--into", person, "--yes")
-        erase_pages(client, person, "delivered" if cursor_without_count else cursor)
+    wait_for(lambda: shown()["state"] == "done", "the erasure")
     client.settle()
     assert client.view("events") == []
 
@@ -214,8 +211,8 @@ def test_operations(client):
     assert conflict["current_version"] == client.find("ann")["version"]
     client.call("update-person", path, 400, {})
     client.call("merge-persons", "persons/merge", 400, {"from": bob, "into": bob})
-    client.call("erase-events", "erasures", 400, {"person_id": bob, "distinct_id": "bob"})
-    client.call("erase-events", "erasures", 400, {"person_id": bob, "cursor": "2/queued"})
+    for ids in (), ("--person-id", bob, "--distinct-id", "bob"):
+        assert "either" in client.server.cli("event", "erase", client.name, *ids, "--yes", check=2).stderr
     client.cli("merge", "--from", bob, "--into", ann["person_id"], "--yes")
     assert client.find("b")["properties"] == {"n": 9007199254740993, "x": 1, "z": 2}
     assert "merged" in client.cli("delete", bob, "--yes", check=1).stderr

@@ -167,6 +167,9 @@ def test_keys_and_projects_see_only_what_is_theirs(client):
 
 
 def test_erase_finds_events_everywhere_and_can_be_run_again(client):
+    def shown(erasure):
+        return client.call("get-user-erasure", f"user-erasures/{erasure['erasure_id']}", 200)
+
     user, other = "o'brien\\ é\t{x}", Client(client.server, client.sql)
     client.capture_all([{"event": "e", "distinct_id": user}] * 1100)
     kept, moved = client.capture(distinct_id="bob"), client.capture(distinct_id="bob")
@@ -177,17 +180,17 @@ def test_erase_finds_events_everywhere_and_can_be_run_again(client):
         client.capture(distinct_id=user)
         other.capture(distinct_id=user)
         client.correct(moved, {"event": "e", "distinct_id": user})
-        pages = [{"next_cursor": "rejected"}]
-        while "error" not in pages[-1]:
-            body = {"distinct_id": user, "cursor": pages[-1]["next_cursor"]}
-            pages.append(client.call("erase-events", "erasures", None, body))
-        assert [page.get("error") or page["deleted"] for page in pages[1:]] == [0, 1, 1, 500, 498, "outbox_full"]
-        assert client.delivery()["pending"] == 0
-    result = client.erase(user)
-    assert json.loads(result.stdout)["deleted"] == 102 and "so far: 102" in result.stderr
+        started = client.call("erase-user", "user-erasures", 202, {"user": user, "by": "distinct_id"})
+        wait_for(lambda: shown(started)["step"] == "delivered", "the search of the queue")
+        assert shown(started)["deleted"] == 2 and client.delivery()["pending"] == 0
+    wait_for(lambda: shown(started)["state"] == "done", "the erasure")
+    assert (shown(started)["deleted"], shown(started)["rejected_removed"]) == (1102, 2)
     assert client.rows("uuid") == [{"uuid": kept}]
     assert [json.loads(row["text"]) for row in client.request("GET", "rejected").json["rejected"]] == invalid[2:]
-    assert json.loads(client.erase(user).stdout) == {"deleted": 0, "rejected_removed": 0}
+    again = json.loads(client.erase(user, "--reason", "request 7").stdout)
+    assert again == shown(again) and again["places"]
+    assert (again["deleted"], again["rejected_removed"]) == (0, 0)
+    assert (again["whole_person"], again["reason"]) == (False, "request 7")
     other.settle()
     assert len(other.rows()) == 1
 
@@ -229,14 +232,13 @@ def test_erase_follows_corrections(client):
     client.correct(reassigned, {"event": "e", "distinct_id": "bob"})
     nobodys = client.capture()
     client.settle()
-    client.erase(user)
+    assert "so far: 1" in client.erase(user).stderr
     assert [row["uuid"] for row in client.rows()] == [reassigned, nobodys]
 
 
-@pytest.mark.parametrize("body", [{"distinct_id": ""}, *(
-    {"distinct_id": "a", "cursor": cursor} for cursor in ("", "x:1", "queued:", "queued:-1", "delivered:1"))])
+@pytest.mark.parametrize("body", [{}, {"user": ""}, {"user": "a", "by": "email"}])
 def test_erase_refuses_invalid_input(client, body):
-    assert client.call("erase-events", "erasures", 400, body)["error"] == "invalid_request"
+    assert client.call("erase-user", "user-erasures", 400, body)["error"] == "invalid_request"
 
 
 def test_erase_removes_refused_requests_that_name_the_user(client):

@@ -221,4 +221,5 @@ def test_a_reader_without_the_right_to_the_view_of_event_parts_still_gets_report
         server.sites = [site := Client(server)]
         server.allow_queries(as_released)
         assert reports_of(server, view("ann", at(2)))("traffic")["current"]["visitors"] == 1
-        assert site.request("GET", "/api/v1/status").json["problems"] == []
+        problems = site.request("GET", "/api/v1/status").json["problems"]
+        assert {problem["code"] for problem in problems} <= {"query_table_unused"}

@@ -35,28 +35,29 @@ def test_the_socket_needs_the_token(make_server, workdir):
 
 
 @pytest.mark.parametrize("required", ["off", "on"])
-def test_a_command_says_when_the_socket_ignores_its_key(make_server, workdir, required):
+def test_the_socket_applies_a_service_key(make_server, workdir, required):
     token_file, key_file = workdir / "token", workdir / "shop.key"
     token_file.touch(0o600)
     token_file.write_text(TOKEN)
     server = make_server("--token-file", str(token_file), "--socket-requires-token", required)
     created = server.cli("key", "create", "--instance", "--scopes", "history:read", "--sources", "shop", "--json",
                          "--token-file", str(token_file), check=0)
-    assert "ignored" not in created.stderr
     key = json.loads(created.stdout)["token"]
     key_file.touch(0o600)
     key_file.write_text(key)
     server.append(batch("a", source="payroll"), headers=AUTHORIZED)
-    with_key, ignored = {**os.environ, "TALLYMAN_TOKEN": key}, required == "off"
+    server.append(batch("b", source="shop"), headers=AUTHORIZED)
+    with_key, unknown = ({**os.environ, "TALLYMAN_TOKEN": token} for token in (key, "tms_unknown"))
 
-    for origin, result in [(key_file, server.cli("replay", "--token-file", str(key_file), check=0)),
-                           ("TALLYMAN_TOKEN", server.cli("streams", env=with_key, check=0))]:
-        assert ("payroll" in result.stdout) == ("--url" in result.stderr) == ignored
-        assert (f"the service key in {origin} is ignored" in result.stderr) == ignored and key not in result.stderr
-    if ignored:
-        assert server.cli("backup", str(workdir / "backup"), env=with_key, check=0).stderr.count("is ignored") == 1
+    for result in (server.cli("replay", "--token-file", str(key_file), check=0),
+                   server.cli("streams", env=with_key, check=0)):
+        assert "shop" in result.stdout and "payroll" not in result.stdout and result.stderr == ""
+    assert "forbidden" in server.cli("project", "create", "web", env=with_key, check=1).stderr
+    server.cli("backup", str(workdir / "backup"), env=with_key, check=1)
+    assert "401" in server.cli("replay", env=unknown, check=1).stderr
+    assert "payroll" in server.cli("replay", "--token-file", str(token_file), check=0).stdout
     over_tcp = tallyman("replay", "--url", server.url, env=with_key)
-    assert (over_tcp.returncode, over_tcp.stdout, over_tcp.stderr) == (0, "", "")
+    assert (over_tcp.returncode, over_tcp.stdout, over_tcp.stderr) == (0, server.cli("replay", env=with_key).stdout, "")
 
 
 def test_the_setting_needs_a_token():

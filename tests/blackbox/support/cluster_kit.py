@@ -45,7 +45,7 @@ class Node(Server):
             return response if response.status not in (429, 503) else None
 
     def over_tcp(self):
-        """For requests with a key, which the socket would ignore."""
+        """For requests with a key over TCP."""
         return Server(self.data, port=int(re.findall(r"\(port (\d+)\)", self.log)[-1]))
 
     def ready(self):

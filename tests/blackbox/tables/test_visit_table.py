@@ -205,7 +205,7 @@ def test_no_statement_of_a_project_reaches_another_project_s_rows(server):
 
 
 @integration
-def test_readers_of_an_earlier_release_fall_back_and_open_ones_are_refused():
+def test_readers_without_the_right_to_visits_or_without_their_policy_are_refused():
     with serving("external", "--query-table", "on", env=EAGER) as server:
         site, other = Site(server), Site(server)
         server.allow_queries()
@@ -215,9 +215,8 @@ def test_readers_of_an_earlier_release_fall_back_and_open_ones_are_refused():
         other.approximate()
         policy = r"<visits_v1>.*</visits_v1>"
         server.allow_queries(lambda xml: re.sub(rf"{policy}|, SELECT ON `\w+`.visits_v1", "", xml))
-        assert "as_of" not in site.check_at_once()
-        assert site.request("POST", "query", {"sql": "SELECT count() FROM sessions"}).status == 200
-        assert not problems(server)
+        refusal = site.request("POST", "query", {"sql": "SELECT count() FROM sessions"})
+        assert refusal.status == 503 and b"tallyman clickhouse readers" in refusal.body
         server.allow_queries(lambda xml: re.sub(policy, "", xml))
         refusal = site.request("POST", "query", {"sql": "SELECT pages FROM q_columns.visits_v1"})
         assert refusal.status == 503 and b"foreign rows in visits_v1" in refusal.body

@@ -114,6 +114,7 @@ def test_partial_and_refused(door):
     assert door.patch(location, 5, b"67890").status == 422
     assert f"{id} is gone and will have no receipt: " in door.cli("receipt", id, want=1)
     assert "410 gone" in door.cli("artifact", id, want=1)
+    assert door.server.get(f"/api/v1/receipts/{id}").json["checksum_mismatch"] is True
 
 
 def test_status(door):

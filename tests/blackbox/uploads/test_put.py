@@ -283,8 +283,8 @@ HOPELESS = {
     "403 from a proxy": ([("POST", Instead(403, b"<html>\r\n<head>"))], b"POST: an error page from a proxy", 0, 1),
     "415": ([("PATCH", Instead(415, b"", read=0))], b"returned 415 to PATCH", 1, 2),
     "mismatch found out later": (
-        [("PATCH", Lost()), ("HEAD", GONE), ("GET", Instead(410, b'{"error":"gone","message":"checksum mismatch: a is not b"}'))],
-        b"gone: checksum mismatch: a is not b; the upload cannot be resumed", 0, 4),
+        [("PATCH", Lost()), ("HEAD", GONE), ("GET", Instead(410, b'{"error":"gone","message":"a is not b","checksum_mismatch":true}'))],
+        b"gone: a is not b; the upload cannot be resumed", 0, 4),
     "other object": ([("PATCH", wrong(object_id="f" * 32))], b"the receipt is for another object", 1, 2),
     "other bytes": ([("PATCH", wrong(checksum=ABC[:-1] + "0"))], b"the receipt's checksum does not match the file", 1, 2),
     "other size": ([("PATCH", wrong(size_bytes=1))], b"the receipt's size does not match the file", 1, 2),

@@ -37,7 +37,7 @@ extern const struct reader_table {
     const char *name;
     const char *columns; /* those granted, in parentheses; "": all */
 } reader_tables[];
-/* Of a set of those tables. Readers of earlier releases have no grant on these. */
+/* Of a set of those tables. */
 #define SESSIONS_BIT (1u << 2)
 #define VISITS_BIT   (1u << 3)
 

@@ -158,7 +158,7 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
 int reader_check_rows(struct clickhouse *reader, const char *project, uint8_t *tables,
                       unsigned shard, const atomic_bool *cancel, struct err *e)
 {
-    /* In this order, a table is left out only if the reader cannot read it. */
+    /* Jobs drop these tables at any time. In this order, one is left out only if it is gone. */
     static const unsigned optional[] = {VISITS_BIT, SESSIONS_BIT, VISITS_BIT | SESSIONS_BIT};
     const unsigned all = *tables;
     struct buf output = {0};
@@ -167,8 +167,7 @@ int reader_check_rows(struct clickhouse *reader, const char *project, uint8_t *t
 
     find_faults(reader, project, all, shard, cancel, &output, &result);
     for (size_t i = 0; i < sizeof optional / sizeof *optional; i++) {
-        if ((all & optional[i]) == optional[i] &&
-            (result.code == CODE_ACCESS_DENIED || result.code == CODE_UNKNOWN_TABLE)) {
+        if ((all & optional[i]) == optional[i] && result.code == CODE_UNKNOWN_TABLE) {
             *tables = (uint8_t)(all & ~optional[i]);
             find_faults(reader, project, *tables, shard, cancel, &output, &result);
         }

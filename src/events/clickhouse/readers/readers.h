@@ -74,7 +74,7 @@ int cluster_entry_put(struct buf *out, const struct clickhouse_options *all, str
 
 /* ---- reader_check.c ---- */
 /* These return 0 or an error that names the failed check. The first one opens the session, and
- * removes SESSIONS_BIT and VISITS_BIT from *tables if the reader cannot read them. On shard 1, it
+ * removes SESSIONS_BIT and VISITS_BIT from *tables if those tables are gone. On shard 1, it
  * also tests the way to the other shards. */
 int reader_check_rows(struct clickhouse *reader, const char *project, uint8_t *tables,
                       unsigned shard, const atomic_bool *cancel, struct err *e) MUST_CHECK;

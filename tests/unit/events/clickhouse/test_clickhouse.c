@@ -483,6 +483,7 @@ static void test_c49_sorting_key(void **state)
         struct sink_result r = prepare(f);
         assert_int_equal(r.verdict, SINK_RETRY);
         assert_true(r.prepare);
+        assert_true(r.blocked);
         assert_non_null(strstr(r.text, "blocked: tallyman.events_v2"));
     }
     f->table = bad[0];
