@@ -109,7 +109,7 @@ static const char *page_column_of(struct slice key)
 static void put_page(struct writer *w, struct buf *sql, struct slice key, bool of_view)
 {
     bool is_path = slice_eq(key, SLICE("$pathname"));
-    bool grouped = call_project(w->call)->page_groups != NULL;
+    bool grouped = call_project(w->call)->page_groups != NULL || caller_is_viewer(w->call->caller);
     bool only_if_viewed = !of_view && caller_is_viewer(w->call->caller);
     const char *name = "page_group(page)";
 
@@ -178,7 +178,7 @@ static void put_name(struct buf *sql, enum source source, struct slice name)
 /* The name of a Segment page call can be its path. */
 static bool hides_paths_in_names(const struct call *call)
 {
-    return caller_is_viewer(call->caller) && call_project(call)->page_groups != NULL;
+    return caller_is_viewer(call->caller);
 }
 
 static void note_name(struct writer *w, struct slice name)
@@ -195,8 +195,12 @@ static void put_event(struct writer *w, struct slice name)
         w->first_is_view = w->last_is_view;
     }
     put_name(&w->conditions, w->source, name);
-    if (name.len != 0 && name.ptr[0] == '/' && hides_paths_in_names(w->call)) {
-        buf_put_cstr(&w->conditions, " * (NOT viewed)");
+    if (name.len != 0 && memchr(name.ptr, '/', name.len) != NULL && hides_paths_in_names(w->call)) {
+        buf_put_cstr(&w->conditions, " * (NOT viewed OR page_group(");
+        statement_put_string(&w->conditions, name);
+        buf_put_cstr(&w->conditions, ") = ");
+        statement_put_string(&w->conditions, name);
+        buf_put_char(&w->conditions, ')');
     }
     note_name(w, name);
 }

@@ -37,7 +37,7 @@ selected AS (
       SELECT cityHash64(person_id) AS linked, {{profile value}} AS profile_value
       FROM (SELECT person_id, properties AS profile FROM persons)) AS profiles USING (linked)) AS valued
 
--- $pathname in a project with page groups. A pattern may match only with the fragment.
+-- $pathname for a viewer, or in a project with page groups. A pattern may match only with the fragment.
 -- name: grouped path
 if(page_group(page) = page, pathname, page_group(page))
 
@@ -118,7 +118,7 @@ attributed AS (
 multiIf({{name is listed}}, name, type = 'page', '$pageview', type = 'screen', '$screen', name)
 
 -- name: listed unless a viewed path
-name IN {{listed names}} AND NOT (viewed AND startsWith(name, '/'))
+name IN {{listed names}} AND NOT (viewed AND page_group(name) != name)
 
 -- k is 0 for the totals. They are a row, and also columns of the next one, because the longest trend has no
 -- rows to spare within the default limit. Without a breakdown, a row of zeros stands in for no events.

@@ -1,8 +1,12 @@
 /* A project's page groups as the SQL function page_group. Each pattern is one replacement, which
- * ClickHouse runs once for each distinct page. A mark keeps later patterns from matching again. */
+ * ClickHouse runs once for each distinct page. A mark keeps later patterns from matching again.
+ * For viewers, page_group also hides tokens and email addresses. Exclusions use excluded_as, which
+ * does not, so that everyone gets the same totals. */
 #include "api/reports/analysis.h"
 
 #include "events/clickhouse/statement.h"
+
+SQL_FILE(analysis_pages_sql, "src/api/reports/analysis_pages.sql");
 
 #define MARK "\x01"
 
@@ -63,13 +67,12 @@ static void put_replacement(struct buf *sql, struct slice pattern)
     buf_free(&name);
 }
 
-int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e)
+static int put_marked_page(struct call *call, struct buf *sql, struct err *e)
 {
-    const char *stored = call_project(call)->page_groups;
-    struct json_iter patterns = json_iter_array(slice_cstr(stored != NULL ? stored : "[]"));
+    struct json_iter patterns = json_iter_array(slice_cstr(call_project(call)->page_groups));
     struct slice pattern;
 
-    buf_put_cstr(sql, stored != NULL ? "text -> replaceRegexpOne(" : "text -> ");
+    buf_put_cstr(sql, "text -> ");
     for (struct json_iter all = patterns; json_next_element(&all, &pattern);) {
         buf_put_cstr(sql, "replaceRegexpOne(");
     }
@@ -80,7 +83,36 @@ int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e)
         }
         put_replacement(sql, pattern);
     }
-    buf_printf(sql, "%s AS page_group,\n", stored != NULL ? ", '^\\x01', '')" : "");
+    buf_put_cstr(sql, " AS marked_page,\n");
+    return 0;
+}
+
+static void put_function(struct buf *sql, const char *name, const char *body, const char *page)
+{
+    buf_put_cstr(sql, "text -> ");
+    sql_expand(
+        sql, body,
+        &(struct sql_scope){analysis_pages_sql, SQL_VALUES({"marked page", .sql = page}), NULL});
+    buf_printf(sql, " AS %s,\n", name);
+}
+
+int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e)
+{
+    bool grouped = call_project(call)->page_groups != NULL;
+    const char *page = grouped ? "marked_page(text)" : "text";
+
+    if (grouped) {
+        if (put_marked_page(call, sql, e) != 0) {
+            return e->code;
+        }
+        put_function(sql, "excluded_as", "{{without the mark}}", page);
+    }
+    /* The table of visits is made without a caller. */
+    if (call->caller != NULL && caller_is_viewer(call->caller)) {
+        put_function(sql, "page_group", "{{for viewers}}", page);
+    } else {
+        put_function(sql, "page_group", grouped ? "{{without the mark}}" : "text", page);
+    }
     return 0;
 }
 

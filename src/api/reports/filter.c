@@ -359,7 +359,7 @@ static int put_excluded_paths(struct call *call, struct buf *sql, struct slice t
         f.kind = FILTER_EXCLUDED_PATH;
         f.groups = *groups;
     } else if (call_project(call)->page_groups != NULL) {
-        f.others[1] = "page_group(toLowCardinality(text))"; /* once for each distinct page */
+        f.others[1] = "excluded_as(toLowCardinality(text))"; /* once for each distinct page */
     }
     return filter_put(call, sql, &f, test, e);
 }

@@ -101,6 +101,18 @@ def test_a_viewer_and_the_command_get_it_too(shop):
     assert "the figures are approximate, as of 20" in printed.stderr
 
 
+def test_a_viewer_sees_no_token_in_a_path(server):
+    site = server.sites.pop()
+    site.send(view("ann", "03-25T10:00", "/reset/Zk3vQ9xT1bLm"), view("bob", "03-25T10:00", "/reset/bob@example.org"))
+    assert len(site.approximate()["pages"]) == 2
+    key = site.key("reports:read")
+    report = site.traffic(key, approximate=True)
+    assert "as_of" in report
+    for name in ("pages", "entry_pages", "exit_pages"):
+        assert [(row["value"], row["visitors"]) for row in report[name]] == [("/reset/:id", 2)]
+    assert site.traffic(key, approximate=True, filters={"page": {"contains": "Zk3"}})["current"]["views"] == 0
+
+
 def test_changed_settings_apply_at_once(server):
     site = seeded(server, 5, "UTC", ("03-28", "03-29"))
     parts = site.approximate() and site.parts()
