@@ -219,6 +219,7 @@ SUITES = {
     "backup killed": pytest("tests/blackbox/backup/test_backup.py", "-k", "interrupted_restore or killed_backup"),
     "directory": unit("files/target/test_directory"),
     "backup cold": pytest("tests/blackbox/backup/test_backup.py", "-k", "without_a_server and kill"),
+    "copied tier": pytest("tests/blackbox/engine/test_cold_tier.py", "-k", "a_copy_of"),
     "backup use": pytest("tests/blackbox/backup/test_backup.py", "-k", "in_use_comes_back"),
     "pause": pytest("tests/blackbox/backup/test_backup.py", "-k", "pause_and_resume or sinks_without"),
     # ---- followers ----
@@ -1650,6 +1651,12 @@ MUTANTS = [
      [(SCAN, "    sha256_once(l->payload, got);\n    if (memcmp(want, got, SHA256_LEN) != 0 && !erasure_is_blank(l->payload)) {",
        "    sha256_once(l->payload, got);\n    if (memcmp(want, got, 0) != 0) {")],
      ["rot"]),
+    # ---- copies, displaced files and absent disks ----
+    ("copy-uses-the-cold-tier", "a copy of a data directory deletes the original's objects",
+     [("src/events/engine/cold.c", "if (r != 0 || (inode == origin.inode &&", "if (r == 0 || (inode == origin.inode &&")],
+     ["copied tier"]),
+    ("copy-known-by-inode-alone", "the same for a copy that got the original's inode number",
+     [("src/events/engine/cold.c", "born_ns == 0 || origin", "born_ns != 0 || origin")], ["copied tier"]),
     # ---- backup, restore, pause ----
     ("backup-commit-before-the-names", "a backup counts before the names of its files are on the disk",
      [(BACKUP + "dir.c", "        r = sync_directories(b, e);\n", "        (void)sync_directories;\n")],

@@ -2,6 +2,7 @@
 #include "events/engine/cold.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -11,12 +12,15 @@
 #include "events/engine/files.h"
 #include "net/transfer.h"
 #include "os/file.h"
+#include "os/identity.h"
 #include "os/os.h"
 #include "os/sync_flags.h"
 #include "store/paused.h"
 
 #define DISKS           "../data/disks"
 #define POINTERS        DISKS "/cold"
+#define HOME_FILE       "cold-home" /* the inode and birth time of COLD_ID_FILE */
+#define HOME_BYTES      48
 #define CACHE_BYTES     (256ull << 20)
 #define ACCESS_KEY      "TALLYMAN_COLD_ACCESS_KEY"
 #define SECRET_KEY      "TALLYMAN_COLD_SECRET_KEY"
@@ -226,11 +230,55 @@ static void remember_url(const struct cold *c)
     }
 }
 
+static int read_origin(struct os_origin *out, struct err *e)
+{
+    int r = os_origin_of("../" COLD_ID_FILE, out);
+
+    return r != 0 ? err_os(e, r, "stat", "engine/" COLD_ID_FILE) : 0;
+}
+
+static int record_home(struct err *e)
+{
+    char text[HOME_BYTES];
+    struct os_origin origin;
+    int r = read_origin(&origin, e);
+
+    (void)snprintf(text, sizeof text, "%" PRIu64 " %" PRIu64 "\n", origin.inode, origin.born_ns);
+    return r != 0 ? r : os_replace_in("..", HOME_FILE, slice_cstr(text), e);
+}
+
+/* A copy has pointers to the original's objects, and any merge would delete those. The birth time
+ * tells apart a copy that got the same inode number on another disk. */
+static int check_home(struct err *e)
+{
+    char text[HOME_BYTES] = "", *rest;
+    struct os_origin origin;
+    int64_t n = os_read_file("../" HOME_FILE, text, sizeof text - 1);
+
+    if (n < 0) {
+        return n == -ENOENT ? record_home(e) : err_os(e, (int)n, "read", "engine/" HOME_FILE);
+    }
+    uint64_t inode = strtoull(text, &rest, 10), born_ns = strtoull(rest, NULL, 10);
+    int r = read_origin(&origin, e);
+    if (r != 0 || (inode == origin.inode &&
+                   (born_ns == origin.born_ns || born_ns == 0 || origin.born_ns == 0))) {
+        return r;
+    }
+    return err_set(e, ERR_REFUSED,
+                   "this is a copy of a data directory, and would delete the original's objects in "
+                   "the cold tier. If the original will never run again, remove engine/" HOME_FILE
+                   "; otherwise restore a backup instead");
+}
+
 static int prepare_used(struct cold *c, struct err *e)
 {
     struct err why = {0};
-    int r = cold_check(c, COLD_CHECK_WRITE, &why);
+    int r = check_home(e);
 
+    if (r != 0) {
+        return r;
+    }
+    r = cold_check(c, COLD_CHECK_WRITE, &why);
     /* Parts must never move to a bucket that does not hold the others. */
     if (r == ERR_NOT_FOUND || (r != 0 && !url_was_verified(c))) {
         return err_set(e, r, "%s", why.text);
@@ -284,7 +332,9 @@ int cold_claim(struct cold *c, struct err *e)
         if (r == 0) {
             remember_url(c);
         }
+        r = r != 0 ? r : os_remove_in("..", HOME_FILE, e); /* of an earlier ID */
         r = r != 0 ? r : os_replace_in("..", COLD_ID_FILE, slice_cstr(c->id), e);
+        r = r != 0 ? r : record_home(e);
         r = r != 0 ? r : files_sync_names(e);
     }
     c->state = r == 0 ? COLD_IN_USE : c->state;

@@ -140,6 +140,33 @@ def test_a_physical_erasure_reaches_cold_parts(site, bucket):
     assert site.count("events") == 2002
 
 
+def test_a_copy_of_the_directory_leaves_the_objects_alone(site, bucket, workdir):
+    site.server.stop()
+    objects = {key: bucket.get(key) for key in bucket.keys()}
+    for name in "copy", "same-inode":
+        subprocess.run(["cp", "-a", workdir / "data", workdir / name], check=True)
+    home = workdir / "same-inode/engine/cold-home"
+    home.write_text(f"{home.with_name('cold-id').stat().st_ino} {home.read_text().split()[1]}\n")
+    for name in "same-inode", "copy":
+        site.start(name=name)
+        wait_for(lambda: "remove engine/cold-home" in site.problem())
+    site.delete(site.old[0])
+    site.capture()
+    site.server.stop()
+    assert {key: bucket.get(key) for key in bucket.keys()} == objects
+
+    (workdir / "data").rename(workdir / "renamed")
+    site.start(name="renamed")
+    assert site.query() == site.expected
+
+    site.start(name="copy")
+    wait_for(site.problem)
+    (workdir / "copy/engine/cold-home").unlink()
+    site.settle()
+    assert site.count("events") == 2003 and (workdir / "copy/engine/cold-home").exists()
+    wait_for(lambda: not site.problem())
+
+
 def test_an_event_retention_reaches_cold_parts(site):
     site.sql(insert_old("other", 5, "2025-01-01"))
     site.wait_cold()
