@@ -4,7 +4,8 @@
 It applies events of the kinds `upserted` and `deleted`, and erasures, until you stop it.
 The changes and the cursor commit in one transaction, so each event is applied exactly once,
 wherever the program is killed. To rebuild the view after a rollback, delete the database.
-It needs the client in clients/python. Set TALLYMAN_TOKEN if the server needs a token.
+It needs the client in clients/python. URL is unix:data/tallyman.sock by default.
+For an http:// or https:// URL, set TALLYMAN_TOKEN to a key with history:read.
 """
 
 import json
@@ -33,7 +34,7 @@ def apply(db: sqlite3.Connection, event: Event) -> None:
         db.executemany("UPDATE records SET payload = 'null' WHERE event_id = ?", zip(event["payload"]["event_ids"]))
 
 
-def main(database: str, url: str = "http://127.0.0.1:8080") -> None:
+def main(database: str, url: str = "unix:data/tallyman.sock") -> None:
     db = sqlite3.connect(database)
     db.executescript("PRAGMA journal_mode = WAL;" + SCHEMA)
     after, = db.execute("SELECT after FROM cursor").fetchone()

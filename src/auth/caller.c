@@ -221,8 +221,14 @@ static bool presents_service_key(const struct http_request *req, struct slice *t
     return http_bearer(req, token) && slice_starts(*token, SLICE("tms_"));
 }
 
-/* A key's limit also applies where no credential is needed, so that a test on loopback behaves like
- * production. The history token and access tokens have no limit. */
+/* A client must retry, and not conclude that its key is wrong. */
+static int keys_unavailable(struct err *e)
+{
+    return err_set(e, ERR_OVERLOADED, "keys cannot be verified until the disk has free space");
+}
+
+/* A key's limit also applies where no credential is needed: on the Unix socket, and behind a proxy
+ * that authenticates. The history token and access tokens have no limit. */
 int auth_request_sources(struct store *store, const struct http_request *req, struct slice *out,
                          struct err *e)
 {
@@ -236,7 +242,7 @@ int auth_request_sources(struct store *store, const struct http_request *req, st
     }
     int r = auth_caller(store, req, &caller, e);
     if (r != 0 && store == NULL) { /* the key may have a limit */
-        return err_set(e, ERR_OVERLOADED, "keys cannot be verified until the disk has free space");
+        return keys_unavailable(e);
     }
     if (r != 0) {
         return http_needs_credential(req) ? r : 0;
@@ -296,9 +302,24 @@ void auth_explain_refusal(void *ctx, struct http_request *req, enum http_auth au
     struct caller caller;
     struct slice token;
 
-    if (oauth_token_of(req, &token) &&
-        check_route(*(struct store **)ctx, req, scope, &caller, e) == ERR_INSUFFICIENT_SCOPE) {
+    if (*(struct store **)ctx == NULL && presents_service_key(req, &token)) {
+        (void)keys_unavailable(e);
+    } else if (oauth_token_of(req, &token) && check_route(*(struct store **)ctx, req, scope,
+                                                          &caller, e) == ERR_INSUFFICIENT_SCOPE) {
         oauth_add_scope_challenge(req, &caller, scope);
     }
+    oauth_add_error_headers(req, e->code);
+}
+
+void auth_explain_node_refusal(void *ctx, struct http_request *req, enum http_auth auth,
+                               struct err *e)
+{
+    if (*(struct store **)ctx != NULL) {
+        auth_explain_refusal(ctx, req, auth, e);
+        return;
+    }
+    (void)err_set(e, ERR_UNAUTHORIZED,
+                  "This node is a standby or serves only the history, so it cannot check keys. "
+                  "Send the token in its token_file, or use the Unix socket.");
     oauth_add_error_headers(req, e->code);
 }

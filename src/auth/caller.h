@@ -67,6 +67,9 @@ int auth_request_sources(struct store *store, const struct http_request *req, st
 bool auth_opens_route(void *ctx, const struct http_request *req, enum http_auth auth);
 bool auth_must_verify(void *ctx, const struct http_request *req);
 void auth_explain_refusal(void *ctx, struct http_request *req, enum http_auth auth, struct err *e);
+/* .explain for a node of a cluster, which has no store unless it is active and captures events. */
+void auth_explain_node_refusal(void *ctx, struct http_request *req, enum http_auth auth,
+                               struct err *e);
 
 /* True if the caller has at least one of the scopes. Any thread. */
 static inline bool caller_has(const struct caller *caller, unsigned scopes)

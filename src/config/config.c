@@ -315,12 +315,6 @@ int config_load(struct config *c, const char *const flags[CONFIG_KEY_COUNT], con
 
 size_t config_problems(const struct config *c, const struct problem_kind *out[CONFIG_PROBLEMS_MAX])
 {
-    static const struct problem_kind public_without_token = {
-        .code = "public_without_token",
-        .title = "public_url is set without a token",
-        .remedy = "Set `token_file`, or `proxy_authenticates` if the proxy authenticates every "
-                  "client. Otherwise a proxy that adds no forwarding header exposes the history."};
-
     static const struct problem_kind public_without_tls = {
         .code = "public_without_tls",
         .title = "public_url does not use HTTPS",
@@ -331,13 +325,9 @@ size_t config_problems(const struct config *c, const struct problem_kind *out[CO
         .title = "public_url is set, but the sandbox is off",
         .remedy = "Turn `sandbox` on and restart."};
 
-    bool has_url = c->public_url[0] != '\0';
-    bool remote = has_url && !transfer_is_loopback(c->public_url);
+    bool remote = c->public_url[0] != '\0' && !transfer_is_loopback(c->public_url);
     size_t n = 0;
 
-    if (has_url && c->token.len == 0 && !c->proxy_authenticates) {
-        out[n++] = &public_without_token;
-    }
     if (remote && !transfer_is_https(c->public_url)) {
         out[n++] = &public_without_tls;
     }

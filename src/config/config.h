@@ -78,7 +78,7 @@ int config_load(struct config *c, const char *const flags[CONFIG_KEY_COUNT], con
                 struct err *e) MUST_CHECK;
 void config_free(struct config *c);
 /* Lists what is unsafe about these valid settings, and returns the count. */
-#define CONFIG_PROBLEMS_MAX 3
+#define CONFIG_PROBLEMS_MAX 2
 size_t config_problems(const struct config *c, const struct problem_kind *out[CONFIG_PROBLEMS_MAX]);
 
 /* All of a verb that runs with the configuration: parses argv (flags of every key, --config,

@@ -37,13 +37,13 @@
       "TALLYMAN_CLICKHOUSE_LISTEN",                                                                \
       "TCP address for read-only queries in ClickHouse's HTTP protocol; empty: off")               \
     X(TOKEN_FILE, token_file, COMMON, TEXT, "", 0, 4000, "token-file", "TALLYMAN_TOKEN_FILE",      \
-      "file with the bearer token for history and /metrics over TCP; does not guard capture or "   \
-      "uploads")                                                                                   \
+      "file with a bearer token that opens the history and /metrics over TCP, as service keys "    \
+      "do")                                                                                        \
     X(OPTIONAL_TOKEN_FILE, optional_token_file, ACCESS, TEXT, "", 0, 4000, "optional-token-file",  \
       "TALLYMAN_OPTIONAL_TOKEN_FILE", "used as token_file if that is empty and this file exists")  \
     X(PROXY_AUTHENTICATES, proxy_authenticates, ACCESS, FLAG, "off", 0, 0, "proxy-authenticates",  \
       "TALLYMAN_PROXY_AUTHENTICATES",                                                              \
-      "on, off: the proxy authenticates clients, so forwarded requests count as local")            \
+      "on, off: the proxy authenticates clients, so the history needs no credential")              \
     X(SOCKET_REQUIRES_TOKEN, socket_requires_token, ACCESS, FLAG, "off", 0, 0,                     \
       "socket-requires-token", "TALLYMAN_SOCKET_REQUIRES_TOKEN",                                   \
       "on, off: trust a request on the Unix socket only if it carries the token")                  \

@@ -118,9 +118,8 @@ static void refuse_credential(struct http_request *req)
     struct err e = {0};
 
     (void)err_set(&e, ERR_UNAUTHORIZED, "%s%s", message_of(ERR_UNAUTHORIZED),
-                  config->token.len == 0 && http_is_from_open_proxy(req)
-                      ? " A request through a proxy needs a credential: send a service key, or "
-                        "set token_file or proxy_authenticates on the server."
+                  config->token.len == 0 && !config->proxy_authenticates
+                      ? " Send a service key, or use the Unix socket."
                       : "");
     if (config->explain != NULL) {
         config->explain(config->authorize_ctx, req, req->auth, &e);

@@ -261,8 +261,6 @@ int http_route_find(struct http_request *req, unsigned *allow) MUST_CHECK;
 enum http_method http_method_of(struct slice token);
 void http_allow_text(unsigned methods, struct buf *out);
 bool http_host_is_loopback(struct slice host);
-/* True if the request was forwarded by a proxy that is not known to authenticate its clients. */
-bool http_is_from_open_proxy(const struct http_request *req);
 
 /* ---- conn.c: input ---- */
 struct http_conn *http_conn_new(struct http_server *s, int fd, bool unix_socket);

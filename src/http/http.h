@@ -136,7 +136,7 @@ struct http_config {
     struct slice token; /* empty: none. Borrowed for the server's life */
     /* A request on the Unix socket that lacks the token is treated like one over TCP. */
     bool socket_requires_token;
-    /* The proxy in front authenticates its clients, so forwarded requests count as local ones. */
+    /* The proxy in front authenticates its clients, so TOKEN routes may need no credential. */
     bool proxy_authenticates;
     struct slice public_host; /* HOST[:PORT] of public_url, or empty. Borrowed like the token */
     const struct http_route *routes;

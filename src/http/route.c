@@ -5,13 +5,14 @@
  * with one body for every path. A LOCAL path asked for on TCP is a path that does not exist.
  * config.authorize can open TOKEN and LOCAL paths to other credentials.
  *
- * TOKEN on TCP (spec/history.md, decisions): with a configured token exactly one Authorization
- * header that says `Bearer TOKEN`, compared in constant time; without one, no Origin header and,
- * where a Host is given, a loopback one: a web page must not be able to append, not even by a name
- * that it points at this machine. The Unix socket's permissions are its authentication.
+ * TOKEN on TCP needs a credential, also on loopback, which every local user can reach: exactly one
+ * Authorization header that says `Bearer TOKEN`, compared in constant time, or one that
+ * config.authorize accepts. The Unix socket's permissions are its authentication. A proxy makes
+ * remote clients look local, so a forwarded request is not trusted there.
  *
- * A proxy makes remote clients look local, so a forwarded request is trusted neither on loopback
- * nor on the Unix socket, unless config.proxy_authenticates is set. */
+ * With config.proxy_authenticates it is. Unless a token is configured, so is a request on TCP that
+ * has no Origin header and, where a Host is given, one of ours: a web page must not be able to
+ * append, not even by a name that it points at this machine. */
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "base/text.h"
@@ -128,7 +129,7 @@ static bool token_is_right(const struct http_request *req, struct slice token)
     return token.len != 0 && http_bearer(req, &given) && equal_constant_time(given, token);
 }
 
-bool http_is_from_open_proxy(const struct http_request *req)
+static bool is_from_open_proxy(const struct http_request *req)
 {
     return !req->server->config.proxy_authenticates && http_was_forwarded(req);
 }
@@ -139,8 +140,7 @@ static bool host_is_ours(const struct http_request *req)
     const struct http_config *config = &req->server->config;
 
     return !req->head.has_host || http_host_is_loopback(req->head.host) ||
-           (config->proxy_authenticates && config->public_host.len != 0 &&
-            slice_eq_fold(req->head.host, config->public_host));
+           (config->public_host.len != 0 && slice_eq_fold(req->head.host, config->public_host));
 }
 
 static bool may_ask(const struct http_request *req, enum http_auth auth)
@@ -153,8 +153,8 @@ static bool may_ask(const struct http_request *req, enum http_auth auth)
     if (token.len != 0) {
         return token_is_right(req, token);
     }
-    return !http_head_find(&req->head, SLICE("origin"), NULL, NULL) && host_is_ours(req) &&
-           !http_is_from_open_proxy(req);
+    return req->server->config.proxy_authenticates &&
+           !http_head_find(&req->head, SLICE("origin"), NULL, NULL) && host_is_ours(req);
 }
 
 static bool is_authorized(const struct http_request *req, enum http_auth auth)
@@ -242,7 +242,7 @@ static bool socket_suffices(const struct http_request *req)
 {
     struct slice given;
 
-    return !req->server->config.socket_requires_token && !http_is_from_open_proxy(req) &&
+    return !req->server->config.socket_requires_token && !is_from_open_proxy(req) &&
            !(http_bearer(req, &given) && slice_starts(given, SLICE("tms_")));
 }
 

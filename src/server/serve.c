@@ -225,7 +225,8 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
                              .hooks = {on_turn, on_tick, on_stopping, sv},
                              .authorize = auth_opens_route,
                              .must_verify = auth_must_verify,
-                             .explain = auth_explain_refusal,
+                             .explain = is_clustered(sv) ? auth_explain_node_refusal
+                                                         : auth_explain_refusal,
                              .authorize_ctx = &sv->store,
                              .unavailable = is_clustered(sv) ? serve_cluster_unavailable : NULL,
                              .unavailable_ctx = &sv->manage,

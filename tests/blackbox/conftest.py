@@ -73,16 +73,21 @@ class Answer:
 
 
 class Server:
-    """One `tallyman serve`. start() waits until it is ready to be asked (or has ended)."""
+    """One `tallyman serve`. start() waits until it is ready to be asked (or has ended).
+
+    Unless it has a token or a settings file, it runs with proxy_authenticates, so that tests of other subjects need no key
+    for the history and /metrics. Tests of access turn that off, with `default_access=True` or the marker of that name.
+    """
 
     defaults = {}
 
-    def __init__(self, data, *args, wrapper=(), env=None, port=0):
+    def __init__(self, data, *args, wrapper=(), env=None, port=0, default_access=False):
         self.data = pathlib.Path(data)
         self.binary = BINARY
         self.args = list(args)
         self.wrapper = list(wrapper)
-        self.env = {"TALLYMAN_QUERY_TIME_MS": QUERY_TIME, **self.defaults, **os.environ, **(env or {})}
+        access = {} if default_access or {"--token-file", "--config"} & set(args) else {"TALLYMAN_PROXY_AUTHENTICATES": "on"}
+        self.env = {"TALLYMAN_QUERY_TIME_MS": QUERY_TIME, **access, **self.defaults, **os.environ, **(env or {})}
         self.port = port or free_port()
         self.host = "127.0.0.1"
         self.log_path = self.data.parent / f"serve-{self.data.name}.log"
@@ -173,7 +178,7 @@ class Server:
         assert response.status == 200, response.body
 
     def metric(self, name):
-        for line in self.get("/metrics").body.decode().splitlines():
+        for line in self.get("/metrics", unix="TALLYMAN_PROXY_AUTHENTICATES" not in self.env).body.decode().splitlines():
             if line.startswith(name + " "):
                 return int(line.split()[1])
         raise KeyError(name)
@@ -290,6 +295,8 @@ def make_server(workdir, request):
     def make(*args, name="data", start=True, **kw):
         if request.node.get_closest_marker("no_engine"):
             kw["env"] = {"TALLYMAN_ENGINE": "off", **(kw.get("env") or {})}
+        if request.node.get_closest_marker("default_access"):
+            kw["default_access"] = True
         server = Server(workdir / name, *args, **kw)
         if server.data.parent.is_mount():  # a log on a test's small disk would lose lines, and keep it mounted
             server.log_path = workdir / "serve.log"

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import axe from 'axe-core';
 import { chromium } from 'playwright-core';
-import { HANG_MS, Tallyman, until } from '../../tests/clients/server.mjs';
+import { HANG_MS, Tallyman, request, until } from '../../tests/clients/server.mjs';
 
 export { until };
 
@@ -24,7 +24,7 @@ page.setDefaultTimeout(HANG_MS);
 const errors = [];
 page.on('pageerror', (error) => errors.push(error.message));
 page.on('console', (message) => /Content Security|Trusted/.test(message.text()) && errors.push(message.text()));
-page.on('request', (request) => request.url().includes(server.url) || errors.push(request.url()));
+page.on('request', (sent) => sent.url().includes(server.url) || errors.push(sent.url()));
 
 export const dialog = page.getByRole('dialog');
 export const rows = page.locator('tbody tr');
@@ -41,8 +41,8 @@ export async function signIn() {
 export async function post(path, body) {
   const headers = { 'Content-Type': 'application/json' };
   const text = typeof body === 'string' ? body : JSON.stringify(body);
-  const response = await fetch(server.url + path, { method: 'POST', headers, body: text });
-  assert.equal(response.status, 200, await response.text());
+  const response = await request({ socketPath: `${server.data}/tallyman.sock`, path }, { method: 'POST', headers, body: text });
+  assert.equal(response.status, 200, `${response.body}`);
 }
 
 export async function downloaded(name) {

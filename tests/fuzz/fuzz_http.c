@@ -227,6 +227,7 @@ static void serve(const char *p, size_t n, struct cuts cuts, struct buf *out)
          .cors = true},
     };
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = routes,
                                  .route_count = sizeof routes / sizeof routes[0],
                                  .hooks = {.turn = on_turn}};

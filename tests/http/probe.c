@@ -438,6 +438,7 @@ static int listen_all(int argc, char **argv, struct err *e)
 int main(int argc, char **argv)
 {
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = routes,
                                  .route_count = sizeof routes / sizeof routes[0],
                                  .hooks = {.turn = on_turn},

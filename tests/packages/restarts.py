@@ -184,7 +184,8 @@ def check_confinement():
 
 def check_clients():
     env = {"TALLYMAN_TOKEN": pathlib.Path("/var/lib/tallyman-keys/token").read_text().strip()}
-    with subprocess.Popen(["python3", "/usr/share/doc/tallyman/examples/sqlite-view.py", "/tmp/view"], env=env) as view:
+    with subprocess.Popen(["python3", "/usr/share/doc/tallyman/examples/sqlite-view.py", "/tmp/view",
+                           "http://127.0.0.1:8080"], env=env) as view:
         eventually(lambda: view.poll() is not None or sh("grep -l hello /tmp/view*"), "the view")
         assert view.poll() is None
         view.terminate()

@@ -60,7 +60,8 @@ def test_roles_endpoints_and_a_planned_handover(instance, workdir):
         response = a.request(method, path, "{}" if method == "POST" else None)
         assert response.status == 501 and b"serves only the history" in response.body, path
     tcp = a.over_tcp()
-    assert tcp.append(batch("x")).status == 401
+    for refused in tcp.append(batch("x")), tcp.get("/metrics", headers={"Authorization": "Bearer tms_key"}):
+        assert refused.status == 401 and "token_file" in refused.json["message"]
     assert tcp.get("/api/v1/status").status in (401, 403)
     assert tcp.get("/v1/head", headers={"Authorization": "Bearer secret"}).status == 200
     assert a.stop() == 0

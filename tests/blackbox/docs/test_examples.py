@@ -72,7 +72,7 @@ def check_page(text, make_server, directory, seconds=HANG_SECONDS):
     flags = [flag.replace(f"http://{ADDRESS}", unused) for flag in flags]
     key = str(directory / "data-pipeline.key")
     assert tallyman("pipeline", "keygen", key).returncode == 0
-    server = make_server("--pipeline-key-file", key, *flags,
+    server = make_server("--pipeline-key-file", key, *flags, default_access=True,
                          env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused})
     (directory / "examples").symlink_to(ROOT / "examples")
     examples = examples_in(text.replace(ADDRESS, f"{server.host}:{server.port}"))

@@ -158,7 +158,7 @@ def restore(server, backup):
 
 def test_the_example_in_the_guide(package, server, start):
     script = package.directory / f"guide.{package.suffix}"
-    script.write_text(guide_examples(package.language)[0].replace("http://127.0.0.1:8080", server.url))
+    script.write_text(guide_examples(package.language)[0].replace("data/tallyman.sock", server.socket_path))
     status, key, cursor = start([*package.interpreter, script])(3)
     assert (status, [cursor]) == ("committed", ids(server)) and key == replay_all(server)[0]["record_key"]
 

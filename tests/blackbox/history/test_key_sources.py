@@ -140,7 +140,7 @@ def test_a_sign_in_and_a_restore_keep_the_limit(server, make_server, workdir):
 
 
 def test_revoking_does_not_widen_a_key_on_a_server_without_a_token(make_server):
-    server = make_server("--public-url", ORIGIN)
+    server = make_server("--public-url", ORIGIN, "--proxy-authenticates", "on")
     limited, unlimited = new_key(server, scopes="history:write"), new_key(server, None)
     fill(server)
     signed_in = post(server, "/api/v1/session", {"key": limited["Authorization"].split()[1]}, {"Origin": ORIGIN})
@@ -168,8 +168,9 @@ def test_revoking_does_not_widen_a_key_on_a_server_without_a_token(make_server):
             assert server.append(batch("new", source="payroll"), headers=headers).status == 401
             assert post(server, "/v1/sources/retire", {"source": "payroll"}, headers).status == 401
             assert server.get("/healthz", headers=headers).status == 200
-        for headers, unix in (unlimited, False), ({"Authorization": "Bearer tms_unknown"}, False), (limited, True):
-            assert len(server.get("/v1/events", headers=headers, unix=unix).json["events"]) == 6
+        assert server.get("/v1/events", headers=limited, unix=True).status == 401
+        for headers in unlimited, {"Authorization": "Bearer tms_unknown"}:
+            assert len(server.get("/v1/events", headers=headers).json["events"]) == 6
 
 
 @pytest.mark.integration

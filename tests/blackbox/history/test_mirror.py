@@ -21,7 +21,7 @@ def test_the_mirror_follows_returns_deletions_and_kills(make_server, workdir, mo
     monkeypatch.setenv("PYTHONPATH", str(ROOT / "clients/python"))
     guide = (ROOT / "docs/guides/history.md").read_text()
     program = re.search(r"## Mirror a table.*?```python\n(.*?)```", guide, re.S)[1]
-    program = program.replace("http://127.0.0.1:8080", server.url)
+    program = program.replace("data/tallyman.sock", server.socket_path)
 
     def run(sql, prelude=""):
         with contextlib.closing(sqlite3.connect(workdir / "crm.sqlite")) as db:

@@ -132,9 +132,8 @@ def test_only_frequent_refusals_are_listed(server):
 @pytest.mark.no_engine
 def test_all_unsafe_settings_are_listed_at_once(make_server, workdir):
     flags = "--public-url", "http://tally.example", "--no-sandbox"
-    assert {code for code, _ in problems(make_server(*flags))} == {
-        "public_without_token", "public_without_tls", "public_without_sandbox"}
-    assert tallyman("serve", "--check-config", "--data", str(workdir), *flags).stderr.count("warning:") == 3
+    assert {code for code, _ in problems(make_server(*flags))} == {"public_without_tls", "public_without_sandbox"}
+    assert tallyman("serve", "--check-config", "--data", str(workdir), *flags).stderr.count("warning:") == 2
 
 
 @pytest.mark.no_engine
@@ -142,7 +141,7 @@ def test_all_unsafe_settings_are_listed_at_once(make_server, workdir):
                                          (("--public-url", "https://tally.example", "--no-sandbox"),
                                           "public_without_sandbox")])
 def test_unsafe_settings(make_server, flags, code):
-    assert set(problems(make_server("--proxy-authenticates", "on", *flags))) == {(code, "")}
+    assert set(problems(make_server(*flags))) == {(code, "")}
 
 
 @pytest.mark.no_engine

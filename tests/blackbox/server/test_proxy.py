@@ -2,13 +2,14 @@
 import base64
 import json
 import re
+import socket
 
 import pytest
 from capture_kit import JSON, Door, serving
 from conftest import ROOT, batch, tallyman
 from real_nginx import Nginx
 
-pytestmark = pytest.mark.no_engine
+pytestmark = [pytest.mark.no_engine, pytest.mark.default_access]
 PUBLIC = ("--public-url", "https://tally.example")
 MANUAL = re.search(r"    location / .*?\n    }\n", (ROOT / "examples/nginx.conf").read_text(), re.S)[0]
 BARE = "location / { proxy_pass http://127.0.0.1:8080; }"
@@ -39,20 +40,28 @@ def token_file(workdir):
     return str(path)
 
 
-def test_a_forwarded_request_needs_a_credential(server):
-    for name in ("Forwarded", "X-Forwarded-For", "x-forwarded-proto", "X-Forwarded-Server", "Via", "X-Real-IP",
-                 "X-Client-IP", "True-Client-IP", "CF-Connecting-IP"):
-        assert statuses(server, {name: "x"}) == {401}, name
-    assert "proxy_authenticates" in server.get("/metrics", headers=FORWARDED).json["message"]
-    assert statuses(server, FORWARDED, unix=True) == {401}
-    assert server.get("/api/v1/projects", headers=FORWARDED, unix=True).status == 401
-    assert server.get("/v1/events").json["events"] == []
-    assert server.get("/readyz", headers=FORWARDED).status == 200
+def test_the_history_and_metrics_need_a_credential_on_loopback(server):
+    for headers in {}, FORWARDED, bearer("tms_unknown"):
+        assert statuses(server, headers) == {401}
+    with socket.create_connection((server.host, server.port)) as bare_nginx:
+        bare_nginx.sendall(b"GET /v1/events HTTP/1.0\r\n\r\n")
+        assert bare_nginx.makefile("rb").readline().split()[1] == b"401"
+    assert "Send a service key, or use the Unix socket" in server.get("/metrics").json["message"]
+    assert server.get("/v1/events", unix=True).json["events"] == []
+    assert server.get("/readyz").status == 200
 
     key = server.cli("key", "create", "--instance", "--scopes", "history:read", check=0).stdout.split()[-1]
     assert server.get("/v1/events", headers=FORWARDED | bearer(key)).status == 200
-    assert server.append(batch("b"), headers=FORWARDED | bearer(key)).status == 401
-    assert statuses(server, {}) == {200}
+    assert server.append(batch("b"), headers=bearer(key)).status == 401
+    assert server.get("/metrics", headers=bearer(key)).status == 401
+    assert statuses(server, {}, unix=True) == {200}
+
+
+def test_a_forwarded_request_needs_a_credential_on_the_socket(server):
+    for name in ("Forwarded", "X-Forwarded-For", "x-forwarded-proto", "X-Forwarded-Server", "Via", "X-Real-IP",
+                 "X-Client-IP", "True-Client-IP", "CF-Connecting-IP"):
+        assert statuses(server, {name: "x"}, unix=True) == {401}, name
+    assert server.get("/api/v1/projects", headers=FORWARDED, unix=True).status == 401
 
 
 def test_proxy_authenticates_admits_the_proxy_but_no_web_page(make_server, token_file):
@@ -66,23 +75,12 @@ def test_proxy_authenticates_admits_the_proxy_but_no_web_page(make_server, token
     assert statuses(guarded, FORWARDED) == {401}
 
 
-def test_public_url_without_a_token_is_reported(make_server, token_file):
-    for number, (flags, reported) in enumerate([(PUBLIC, True), ((*PUBLIC, "--token-file", token_file), False),
-                                                ((*PUBLIC, "--proxy-authenticates", "on"), False)]):
-        check = tallyman("serve", "--check-config", *flags)
-        server = make_server(*flags, name=f"data{number}")
-        assert check.returncode == 0
-        for output in (check.stderr, server.log, server.cli("status").stderr):
-            assert ("public_url is set without a token" in output) == reported
-        assert problems(server) == ["public_without_token"] * reported
-
-
 def test_an_optional_token_file_applies_if_it_exists(make_server, workdir, token_file):
     settings = workdir / "settings.json"
     settings.write_text('{"optional_token_file": "token"}')
     server = make_server("--config", str(settings))
     assert statuses(server, {}) == {401} and statuses(server, bearer("secret")) == {200}
-    assert statuses(make_server("--optional-token-file", f"{token_file}-missing", name="open"), {}) == {200}
+    assert statuses(make_server("--optional-token-file", f"{token_file}-missing", name="other"), bearer("secret")) == {401}
 
     (workdir / "empty").touch(0o600)
     unusable = ("serve", "--check-config", "--optional-token-file", str(workdir / "empty"))
@@ -99,7 +97,7 @@ def test_nginx_does_not_expose_a_server_without_a_token(make_server, block, flag
         assert statuses(proxy, {"Host": "localhost"}) == {401}
         assert proxy.request("GET", "/api/v1/projects").status == 401
         assert proxy.request("GET", "/healthz").status == 200
-    assert statuses(server, {}) == {200}
+    assert statuses(server, {}, unix=True) == {200}
 
 
 @pytest.mark.integration

@@ -168,6 +168,7 @@ static void kit_start(struct kit *k)
 static void kit_run(struct kit *k)
 {
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = k->routes,
                                  .route_count = manage_routes(&k->manage, k->routes),
                                  .hooks = {kit_turn, kit_tick, kit_stopping, k}};

@@ -157,6 +157,7 @@ static inline int run(const char *in, size_t n)
 {
     struct http_config config = {
         .limits = http_limits_default,
+        .proxy_authenticates = true,
         .routes = routes,
         .route_count = sizeof routes / sizeof routes[0],
         .hooks = {.turn = answer_held, .tick = on_tick, .stopping = on_stopping},

@@ -111,6 +111,7 @@ static const struct http_route live_routes[] = {
 static int run_live(const char *script, const char *in)
 {
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = live_routes,
                                  .route_count = 2,
                                  .hooks = {.turn = on_live_turn}};

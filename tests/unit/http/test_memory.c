@@ -131,7 +131,10 @@ static int run(struct buf *in)
          .auth = HTTP_AUTH_OPEN,
          .cors = true,
          .on_request = on_stream}};
-    struct http_config config = {.limits = http_limits_default, .routes = routes, .route_count = 3};
+    struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
+                                 .routes = routes,
+                                 .route_count = 3};
     unsigned char cut = 60;
     struct err e = {0};
     int result;

@@ -35,6 +35,7 @@ static int find(const char *token, bool unix_socket, const char *head, unsigned 
     assert_non_null(copy);
     memcpy(copy, head, n);
     s->config = (struct http_config){.token = slice_cstr(token),
+                                     .proxy_authenticates = true,
                                      .routes = routes,
                                      .route_count = sizeof routes / sizeof routes[0]};
     assert_int_equal(http_patterns_make(s, NULL), 0);
@@ -66,7 +67,7 @@ struct row {
 static void test_table(void **state)
 {
     static const struct row table[] = {
-        /* without a token, on TCP */
+        /* without a token, on TCP behind a proxy that authenticates */
         {"", false, "GET /t", "Host: localhost\r\n", 0},
         {"", false, "HEAD /t", "Host: localhost\r\n", 0},
         {"", false, "POST /t", "Host: 127.0.0.1:80\r\n", 0},

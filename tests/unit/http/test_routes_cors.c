@@ -171,6 +171,7 @@ static uint64_t budget_bytes;
 static struct buf ask(const char *in, bool ends)
 {
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = routes,
                                  .route_count = sizeof routes / sizeof routes[0],
                                  .hooks = {.turn = turn_hook}};
@@ -266,7 +267,7 @@ static void test_a_local_pattern_on_the_unix_socket(void **state)
     req->server = &s;
     req->method = HTTP_GET;
     req->head.path = SLICE("/local/x");
-    assert_int_equal(http_route_find(req, &allow), ERR_NOT_FOUND);
+    assert_int_equal(http_route_find(req, &allow), ERR_UNAUTHORIZED);
     req->unix_socket = true;
     assert_int_equal(http_route_find(req, &allow), 0);
     assert_true(slice_eq(http_path_part(req, 0), SLICE("x")));

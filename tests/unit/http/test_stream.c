@@ -98,6 +98,7 @@ static void test_stream_to_1_0_with_a_request_behind_it(void **state)
     static const char text[] = "POST /turn HTTP/1.0\r\nConnection: keep-alive\r\n\r\n"
                                "POST /turn HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = routes,
                                  .route_count = sizeof routes / sizeof routes[0],
                                  .hooks = {.turn = on_held_stream}};
@@ -121,6 +122,7 @@ static void test_stream_to_1_0_with_a_body_waiting_behind_it(void **state)
 #define BODY "Content-Length: 20\r\n\r\n01234567890123456789"
     static const char text[] = TURN "\r\n" TURN BODY TURN BODY;
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = routes,
                                  .route_count = sizeof routes / sizeof routes[0],
                                  .hooks = {.turn = on_held_stream}};

@@ -274,6 +274,7 @@ static int run_result;
 static inline struct http_config config_of_kit(void)
 {
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = routes,
                                  .route_count = sizeof routes / sizeof routes[0]};
 

@@ -353,6 +353,7 @@ static struct slice send_one(const char *line, const char *headers, const char *
 {
     struct http_route routes[FRONT_ROUTES];
     struct http_config config = {.limits = http_limits_default,
+                                 .proxy_authenticates = true,
                                  .routes = routes,
                                  .route_count = FRONT_ROUTES,
                                  .handle_signals = true};

@@ -246,6 +246,7 @@ static inline struct kit *kit_new(const struct store_options *so, const struct c
         k->routes[n++] = *extra;
     }
     struct http_config hc = {.limits = limits != NULL ? *limits : http_limits_default,
+                             .proxy_authenticates = true,
                              .routes = k->routes,
                              .route_count = n,
                              .hooks = {.turn = kit_turn, .ctx = k}};

@@ -110,6 +110,7 @@ static inline void kit_open(struct kit *k, const struct artifact_options *given,
     assert_true(artifact_route_count() <= KIT_ROUTES_MAX);
     artifact_routes(k->artifact, k->routes);
     struct http_config hc = {.limits = limits != NULL ? *limits : http_limits_default,
+                             .proxy_authenticates = true,
                              .routes = k->routes,
                              .route_count = artifact_route_count()};
     k->server = http_new(&hc, &e);
