@@ -77,7 +77,7 @@ def test_an_administrator_chooses_the_sources(start, receiver, workdir):
     assert header.endswith("SOURCES") and row.endswith("shop,crm")
     conflict = server.cli(*create, "--source", "history", "--sources", "shop", "--names", "hr/orders", check=1)
     assert "\"hr\", which is not among this webhook's sources" in conflict.stderr
-    assert '"shop/*", so it' in server.cli(*create, "--source", "history", "--names", "shop/*", check=0).stderr
+    assert 'the name "shop/*"' in server.cli(*create, "--source", "history", "--names", "shop/*", check=1).stderr
     fill(server)
     assert received(receiver, 2) == ["shop/orders", "shop/users"]
 
