@@ -178,6 +178,11 @@ static int copy_stdin(int fd, const char *path, struct client *c, struct sha256 
         if (tus_check_size(c, "standard input", size + (uint64_t)n, e) != 0) {
             return e->code;
         }
+        if (n == 0 && size == 0) { /* as when the pipe's writer has failed */
+            return err_set(e, ERR_REFUSED,
+                           "standard input is empty, so nothing was sent; check the command that "
+                           "writes it, or name a file to upload an empty one");
+        }
         int r = n == 0 ? os_fsync(fd) : os_pwrite_all(fd, chunk, (size_t)n, size, NULL);
         if (r != 0 || n == 0) {
             return r == 0 ? 0 : err_os(e, r, "write", path);

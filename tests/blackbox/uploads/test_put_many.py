@@ -212,6 +212,16 @@ def test_standard_input_survives_a_failure(sender):
     assert sender.left() == []
 
 
+def test_an_empty_pipe_gets_no_receipt_but_an_empty_file_does(sender):
+    with FakeTus() as fake:
+        result = tallyman("put", "-", "--verified", "--project", "demo", *fake.options, "--session", sender.sessions,
+                          input="")
+        assert (result.returncode, result.stdout) == (1, "") and "standard input is empty" in result.stderr
+        assert fake.accepted == [] and sender.left() == []
+        assert sender.put(fake, sender.file("empty.txt", b"")).returncode == 0
+    assert [upload.data for upload in fake.accepted] == [b""]
+
+
 def test_size_limit_is_checked_before_reading_everything(sender, make_server, workdir):
     server = make_server("--upload-bytes-max", "1MiB")
     (workdir / "out").mkdir()
