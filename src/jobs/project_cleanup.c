@@ -21,6 +21,7 @@
 #include "pipeline/export.h"
 #include "store/disk_reserve.h"
 #include "store/projects/project_deletion.h"
+#include "store/sql.h"
 
 #define POLL_MS 500u
 #define NAP_MS  20
@@ -141,6 +142,45 @@ static int check_rows_are_ours(struct task *t, struct err *e)
     return r;
 }
 
+/* A proxy can deliver a statement after its retry has finished, when a new project has the name.
+ * So it reaches only the IDs and versions that this server has used, or that the table has now. */
+static int spare_later_rows(void *ctx, const char *table, struct buf *condition, struct err *e)
+{
+    const struct task *t = ctx;
+    struct script *s = t->job->clickhouse;
+    bool has_persons = strcmp(table, PERSONS_TABLE) == 0 || strcmp(table, PERSON_IDS_TABLE) == 0;
+    const char *column = has_persons ? "version" : "event_id";
+    char highest[NUMBER_BYTES];
+    int64_t used = 0;
+
+    if (strcmp(table, SESSIONS_TABLE) == 0) {
+        return 0; /* it is built again from the events */
+    }
+    int r =
+        sql_numbers(t->job->db,
+                    has_persons ? "SELECT max(v) FROM (SELECT max(version) v FROM identity_dirty"
+                                  " UNION SELECT value FROM meta WHERE name = 'persons_sent')"
+                                : "SELECT value - 1 FROM meta WHERE name = 'next_event_id'",
+                    NULL, &used, e);
+    if (r != 0) {
+        return r;
+    }
+    script_run(s,
+               "SELECT toString(greatest(max(%s), toUInt64(%lld))) AS highest"
+               " FROM " EVENTS_DATABASE ".%s WHERE %s SETTINGS final = 0",
+               column, (long long)used, table, script_embed(s, condition));
+    if (s->failed && script_allow(s, CODE_UNKNOWN_TABLE)) { /* the deleter judges that */
+        (void)number_text(highest, used);
+    } else if (!s->failed && (!script_text(s, "highest", highest, sizeof highest) ||
+                              highest[strspn(highest, "0123456789")] != '\0')) {
+        script_fail(s, "ClickHouse returned an unexpected row");
+    }
+    if (!s->failed) {
+        buf_printf(condition, " AND %s <= %s", column, highest);
+    }
+    return script_error(s, "", e);
+}
+
 static int delete_rows(struct task *t, const struct buf *condition, struct err *e)
 {
     const struct clickhouse_options *target = t->env->clickhouse;
@@ -166,11 +206,13 @@ static int delete_rows(struct task *t, const struct buf *condition, struct err *
         reader_drop(t->env->readers, t->job->db, d->name, worker_cancel(t->job->worker), e) != 0) {
         return e->code;
     }
-    int r = deleter_run(
-        t->job,
-        &(struct deletion){
-            {REMOVAL_PROJECT, d->project}, project_tables, condition, .needs_processes = true},
-        e);
+    const struct deletion deletion = {.request = {REMOVAL_PROJECT, d->project},
+                                      .tables = project_tables,
+                                      .condition = condition,
+                                      .narrow = external ? spare_later_rows : NULL,
+                                      .ctx = t,
+                                      .needs_processes = true};
+    int r = deleter_run(t->job, &deletion, e);
     return r != 0 ? r : visit_table_drop_project(t->job->clickhouse, d->name, e);
 }
 

@@ -13,6 +13,7 @@ from capture_world import Far
 from clickhouse_relay import Relay
 from conftest import tallyman, verify
 from mutation_client import TABLE, Client, edit_database
+from person_client import Persons, identify
 from waiting import HANG_SECONDS, wait_for
 
 STEPS = ["uploads", "queue", "senders", "clickhouse", "files", "tables"]
@@ -228,6 +229,49 @@ def test_the_clean_up_waits_for_an_insert_that_outlived_its_sender(make_server, 
         wait_deleted(server, client.name)
         insert.result()
     assert client.rows(source=TABLE) == []
+
+
+@pytest.mark.integration
+def test_a_statement_that_a_proxy_delivers_late_spares_a_new_project(make_server, clickhouse):
+    tables, statements = ("events_v2", "persons_v1", "person_ids_v1"), []
+
+    def record(_, body):
+        if b"DELETE WHERE" in body:
+            statements.append(body.decode())
+        return body
+
+    def counts():
+        return [int(clickhouse.sql(f"SELECT count() FROM tallyman.{table} FINAL")) for table in tables]
+
+    with Relay(clickhouse) as relay:
+        server = make_server("--clickhouse-url", relay.url)
+        client = Persons(server, clickhouse.sql)
+        client.send(identify("ann", "phone", set={"plan": "old"}))
+        client.settle()
+        relay.rewrite = record
+        wait_deleted(server, client.name)
+        assert counts() == [0, 0, 0]
+        assert {statement.split()[2] for statement in statements} == {f"tallyman.{table}" for table in tables}
+
+        client.token = create_again(client).json["capture_token"]
+        client.send(identify("ann", "phone", set={"plan": "new"}))
+        client.settle()
+        before = counts()
+        for statement in statements:
+            clickhouse.sql(statement.replace("mutations_sync = 0", "mutations_sync = 1"))
+        assert counts() == before and all(before)
+
+
+@pytest.mark.integration
+def test_a_reviewed_deletion_reaches_ids_and_versions_that_this_server_never_used(make_server, clickhouse):
+    server = make_server("--clickhouse-url", clickhouse.url)
+    client = Persons(server, clickhouse.sql)
+    client.send(identify("ann", "phone"))
+    client.settle()
+    for table, column in ("events_v2", "event_id"), ("persons_v1", "version"):
+        clickhouse.sql(f"INSERT INTO tallyman.{table} (project, {column}) SELECT '{client.name}', {2**64 - 1}")
+    server.cli("project", "delete", client.name, "--yes", "--reviewed", "--wait", str(HANG_SECONDS), check=0)
+    assert clickhouse.sql("SELECT count() FROM merge(tallyman, '^(events_v2|persons_v1)$')") == "0"
 
 
 @pytest.mark.integration
