@@ -3,8 +3,10 @@
 
 #include <errno.h>
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "files/package/delivery.h"
+#include "files/package/file_deletion.h"
 #include "files/package/given_up.h"
 #include "files/package/proof.h"
 #include "files/package/retention.h"
@@ -86,14 +88,23 @@ struct scan {
     struct err error;
 };
 
-#define UNKNOWN_TIME INT64_MAX /* of a file without a readable receipt: later than any cutoff */
+/* A deletion removes unfinished uploads, so a file was created and accepted on the same side of
+ * every cutoff. Without a readable receipt, the first of those times will do. */
+static void describe_file(struct scan *scan, struct slice id, const struct upload_info *info,
+                          struct delivery_view *view)
+{
+    struct receipt receipt;
+    bool has_receipt = receipt_load(scan->uploads, id, &receipt, &(struct err){0}) == 0;
+
+    memcpy(view->project, info->project, sizeof view->project);
+    view->accepted_at = has_receipt ? receipt.accepted_at : info->created_ms / 1000;
+}
 
 /* The index can lag behind the receipts, so a file that it lacks is read from disk. */
 static int read_file_state(struct scan *scan, struct slice id, struct delivery_view *view,
                            struct err *e)
 {
     struct upload_info info;
-    struct receipt receipt;
     int r = 0;
 
     if (scan->files++ % FILES_PER_SNAPSHOT == 0) {
@@ -113,9 +124,7 @@ static int read_file_state(struct scan *scan, struct slice id, struct delivery_v
         view->known = true; /* Canner delivered it, so no delivery is outstanding */
         view->state = DELIVERY_VERIFIED;
     }
-    memcpy(view->project, info.project, sizeof view->project);
-    view->accepted_at =
-        receipt_load(scan->uploads, id, &receipt, e) == 0 ? receipt.accepted_at : UNKNOWN_TIME;
+    describe_file(scan, id, &info, view);
     return 0;
 }
 
@@ -131,12 +140,11 @@ static int count_file(void *ctx, const struct upload_seen *seen)
         return 0;
     }
     scan->error.code = read_file_state(scan, slice_cstr(seen->id), &view, &scan->error);
-    if (strcmp(view.project, scan->project) == 0 && view.accepted_at > scan->previous_cutoff) {
-        scan->undelivered +=
-            (!view.known || view.state != DELIVERY_VERIFIED) && !given_up_has(scan->data, seen->id);
-        if (view.accepted_at != UNKNOWN_TIME && view.accepted_at > scan->newest) {
-            scan->newest = view.accepted_at;
-        }
+    if (strcmp(view.project, scan->project) == 0) {
+        scan->undelivered += view.accepted_at > scan->previous_cutoff &&
+                             (!view.known || view.state != DELIVERY_VERIFIED) &&
+                             !given_up_has(scan->data, seen->id);
+        scan->newest = MAX(scan->newest, view.accepted_at);
     }
     return scan->error.code;
 }
@@ -152,7 +160,7 @@ int deleted_project_check_delivered(const char *data, struct uploads *uploads, c
 
     r = r != 0 ? r : uploads_scan(uploads, count_file, &scan, e);
     delivery_look_close(scan.index);
-    *cutoff = scan.newest > scan.previous_cutoff ? scan.newest : scan.previous_cutoff;
+    *cutoff = MAX(scan.newest, scan.previous_cutoff == CUTOFF_STUCK ? 0 : scan.previous_cutoff);
     if (scan.error.code != 0) {
         *e = scan.error;
     }
@@ -201,6 +209,37 @@ int deleted_project_remove_file_metadata(const char *data, const char *name, int
     return r == 1 ? sync_proofs(data, e) : r;
 }
 
+/* For a purged file that the index lacks. Leaves *view alone if the copy is unreadable. */
+static void read_kept_copy(struct scan *scan, struct slice id, struct delivery_view *view)
+{
+    char path[PATH_BYTES];
+    struct upload_info info;
+    struct err ignored = {0};
+    struct buf json;
+
+    (void)snprintf(path, sizeof path, "%s/" PROOF_FOLDER "/%.*s.info", scan->data, (int)id.len,
+                   id.ptr);
+    if (upload_read_file(path, UPLOAD_INFO_MAX, &json, NULL, &ignored) == 0) {
+        if (upload_info_parse(buf_slice(&json), &info, &ignored) == 0) {
+            describe_file(scan, id, &info, view);
+        }
+        buf_free(&json);
+    }
+}
+
+static bool names_file(const char *name, const char *suffix)
+{
+    return strspn(name, "0123456789abcdef") == UPLOAD_ID_LEN &&
+           strcmp(name + UPLOAD_ID_LEN, suffix) == 0;
+}
+
+static int check_running(struct scan *scan)
+{
+    bool stopping = atomic_load(&scan->uploads->stopping);
+
+    return stopping ? err_set(&scan->error, ERR_NOT_READY, "the server is stopping") : 0;
+}
+
 /* The index names the project, so a damaged file is removed too. */
 static int visit_metadata(void *ctx, const char *name)
 {
@@ -208,15 +247,15 @@ static int visit_metadata(void *ctx, const char *name)
     struct delivery_view view = {0};
     struct err *e = &scan->error;
 
-    if (atomic_load(&scan->uploads->stopping)) {
-        (void)err_set(e, ERR_NOT_READY, "the server is stopping");
-        return 1;
-    }
-    if (strspn(name, "0123456789abcdef") != UPLOAD_ID_LEN ||
-        strcmp(name + UPLOAD_ID_LEN, ".info") != 0) {
+    if (!names_file(name, ".info")) {
         return 0;
     }
-    int r = read_file_state(scan, slice_of(name, UPLOAD_ID_LEN), &view, e);
+    struct slice id = slice_of(name, UPLOAD_ID_LEN);
+    int r = check_running(scan);
+    r = r != 0 ? r : read_file_state(scan, id, &view, e);
+    if (r == 0 && view.project[0] == '\0') {
+        read_kept_copy(scan, id, &view);
+    }
     if (r == 0) {
         r = unlink_metadata(scan->data, view.project, view.accepted_at, name, e);
         r = r == ERR_CORRUPT ? 0 : r; /* verify reports that cutoff; other projects go on */
@@ -224,20 +263,72 @@ static int visit_metadata(void *ctx, const char *name)
     return r < 0;
 }
 
+/* The file's name stays. */
+static int clear_metadata(struct scan *scan, struct slice id, struct err *e)
+{
+    struct delivery_view view = {0};
+    struct upload_info info;
+    int64_t cutoff = 0;
+    int r = upload_load(scan->uploads, id, &info, e);
+
+    if (r == 0 && info.metadata[0] != '\0') {
+        describe_file(scan, id, &info, &view);
+        r = deleted_project_cutoff(scan->data, view.project, &cutoff, e);
+    }
+    if (r != 0 || cutoff == 0 || view.accepted_at > cutoff) {
+        return r == ERR_NOT_FOUND || r == ERR_CORRUPT ? 0 : r;
+    }
+    info.metadata[0] = '\0';
+    return upload_store_info(scan->uploads, &info, e);
+}
+
+/* The lock keeps this from bringing back the .info of a file that is being deleted. */
+static int visit_given_up(void *ctx, const char *name)
+{
+    struct scan *scan = ctx;
+
+    if (!names_file(name, "")) {
+        return 0;
+    }
+    int lock = -1, r = check_running(scan);
+    r = r != 0 ? r : given_up_lock(scan->data, &lock, &scan->error);
+    if (r == 0 && !file_is_deleted(scan->data, name)) {
+        r = clear_metadata(scan, slice_cstr(name), &scan->error);
+    }
+    given_up_unlock(lock);
+    return r < 0;
+}
+
+/* `visit` returns 1 after it has set scan->error. */
+static int visit_folder(struct scan *scan, const char *name, int (*visit)(void *, const char *),
+                        struct err *e)
+{
+    char folder[PATH_BYTES];
+
+    (void)snprintf(folder, sizeof folder, "%s/%s", scan->data, name);
+    int r = os_list(folder, visit, scan);
+    if (r > 0) {
+        *e = scan->error;
+        return e->code;
+    }
+    return r < 0 ? err_os(e, r, "list", folder) : 0;
+}
+
 int deleted_project_remove_metadata(const char *data, struct uploads *uploads, struct err *e)
 {
     struct scan scan = {.data = data, .uploads = uploads};
-    char folder[PATH_BYTES];
+    int r = 0;
 
-    if (os_is_missing(data, DELETED_PROJECTS_FOLDER) || os_is_missing(data, PROOF_FOLDER)) {
+    if (os_is_missing(data, DELETED_PROJECTS_FOLDER)) {
         return 0;
     }
-    (void)snprintf(folder, sizeof folder, "%s/" PROOF_FOLDER, data);
-    int r = os_list(folder, visit_metadata, &scan);
-    delivery_look_close(scan.index);
-    if (r > 0) {
-        *e = scan.error;
-        return e->code;
+    if (!os_is_missing(data, PROOF_FOLDER)) {
+        r = visit_folder(&scan, PROOF_FOLDER, visit_metadata, e);
+        delivery_look_close(scan.index);
+        r = r != 0 ? r : sync_proofs(data, e);
     }
-    return r < 0 ? err_os(e, r, "list", folder) : sync_proofs(data, e);
+    if (r == 0 && !os_is_missing(data, GIVEN_UP_FOLDER)) {
+        r = visit_folder(&scan, GIVEN_UP_FOLDER, visit_given_up, e);
+    }
+    return r;
 }

@@ -9,6 +9,9 @@
 #include "files/upload/upload.h"
 
 #define DELETED_PROJECTS_FOLDER "deleted-projects"
+/* Version 0.10.0 and earlier wrote this for a project with a given-up file that had no readable
+ * receipt, and never finished that deletion. Finishing it replaces the value. */
+#define CUTOFF_STUCK INT64_MAX
 
 /* *cutoff is 0 if no project of that name was deleted. */
 int deleted_project_cutoff(const char *data, const char *name, int64_t *cutoff,
@@ -24,7 +27,8 @@ int deleted_project_check_delivered(const char *data, struct uploads *uploads, c
 int deleted_project_commit(const char *data, const char *name, int64_t cutoff,
                            struct err *e) MUST_CHECK;
 
-/* Removes proofs/ID.info, which only webhooks read, for the files of all deleted projects. */
+/* For the files of all deleted projects, removes proofs/ID.info, which only webhooks read, and the
+ * metadata in the uploads/ID.info of given-up files, which no retention reaches. */
 int deleted_project_remove_metadata(const char *data, struct uploads *uploads,
                                     struct err *e) MUST_CHECK;
 /* The same for one file, if its project was deleted. Both are durable when they return. */

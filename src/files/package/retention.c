@@ -3,6 +3,7 @@
 #include "files/package/retention.h"
 
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "files/package/deleted_project.h"
 #include "files/package/delivery_reader.h"
@@ -13,7 +14,7 @@
 #include "store/sql_parts.h"
 #include "json/read.h"
 
-#define RECORD_BYTES_MAX (1u << 20)
+#define RECORD_BYTES_MAX (2u << 20) /* a deletion that was stuck can have left just over 1 MiB */
 #define SCAN_PACKAGES    2000
 #define PREVIEW_NS       UINT64_C(3000000000)
 
@@ -107,6 +108,18 @@ int retention_check_record(const char *data, const char *project, struct err *e)
     return r;
 }
 
+/* A line that reached beyond the cutoff would give its policy to a later project's files. Version
+ * 0.10.0 and earlier wrote such lines with CUTOFF_STUCK, and an empty one for each retry. */
+static void put_line(struct buf *text, const int64_t line[COLUMNS], int64_t cutoff)
+{
+    int64_t through = MIN(line[THROUGH], cutoff);
+
+    if (line[AFTER] < through) {
+        buf_printf(text, "[%lld,%lld,%lld,%d,%d]\n", (long long)line[AFTER], (long long)through,
+                   (long long)line[MS], line[RETROACTIVE] != 0, line[CONSUMERS_REMOVE] != 0);
+    }
+}
+
 int retention_record_deletion(const char *data, const char *project, int64_t cutoff, struct err *e)
 {
     char folder[OS_PATH_BYTES], temporary[OS_PATH_BYTES], path[OS_PATH_BYTES];
@@ -120,10 +133,17 @@ int retention_record_deletion(const char *data, const char *project, int64_t cut
         r = 0;
     }
     r = r != 0 ? r : read_deleted(data, project, &rules, e);
+    struct slice earlier = buf_slice(&rules.deleted);
+    for (int64_t line[COLUMNS]; r == 0 && earlier.len > 0 && parse_line(&earlier, line);) {
+        put_line(&text, line, cutoff);
+    }
     if (r == 0 && p->known) {
-        buf_put_slice(&text, buf_slice(&rules.deleted));
-        buf_printf(&text, "[%lld,%lld,%lld,%d,%d]\n", (long long)rules.cutoff, (long long)cutoff,
-                   (long long)(p->ms > 0 ? p->ms : 0), p->retroactive, p->consumers_remove);
+        const int64_t line[COLUMNS] = {rules.cutoff, cutoff, MAX(p->ms, 0), p->retroactive,
+                                       p->consumers_remove};
+
+        put_line(&text, line, cutoff);
+    }
+    if (r == 0 && (text.len != 0 || text.failed)) {
         record_path(path, data, project);
         r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a project's retention") : 0;
         r = r != 0 ? r : path_join(folder, data, DELETED_PROJECTS_FOLDER, e);
