@@ -38,7 +38,8 @@ static void add_text(struct sha256 *hash, const char *text)
     sha256_add(hash, text, strlen(text) + 1);
 }
 
-/* It has 62 bits and is never 0. An excluded path can be the name of a page group. */
+/* It has 62 bits and is never 0. An excluded path can be the name of a page group, and a release
+ * can change the SQL that applies exclusions. */
 static uint64_t hash_rules(const struct project *project, const struct analysis *a)
 {
     uint8_t digest[SHA256_LEN];
@@ -50,6 +51,7 @@ static uint64_t hash_rules(const struct project *project, const struct analysis 
     add_text(&hash, project->time_zone);
     add_text(&hash, project->exclude);
     add_text(&hash, a->excludes[EXCLUDED_PATHS] ? project->page_groups : NULL);
+    sha256_add(&hash, a->report.kept_parts.ptr, a->report.kept_parts.len);
     sha256_end(&hash, digest);
     memcpy(&number, digest, sizeof number);
     return number >> 2 | 1;

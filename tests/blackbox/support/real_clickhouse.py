@@ -25,9 +25,10 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 LIBCHDB = os.environ.get("LIBCHDB", str(ROOT / "build/engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"))
 TABLE = "tallyman.events_v2"
 # By default, a server looks for parts past their lifetime only every 30 to 300 seconds.
-CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config><merge_tree>
+QUICK_CLEANUP = """<merge_tree>
 <cleanup_delay_period>2</cleanup_delay_period><max_cleanup_delay_period>2</max_cleanup_delay_period>
-<cleanup_delay_period_random_add>0</cleanup_delay_period_random_add></merge_tree>
+<cleanup_delay_period_random_add>0</cleanup_delay_period_random_add></merge_tree>"""
+CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config>{cleanup}
 <access_control_improvements><table_engines_require_grant>1</table_engines_require_grant>
 <select_from_system_db_requires_grant>1</select_from_system_db_requires_grant>{access}</access_control_improvements>
 {more}</clickhouse>"""
@@ -57,11 +58,13 @@ def documented_grants(pages):
 class RealClickHouse:
     """A context manager. `profiles` maps additional user names to the XML of their settings profiles.
     Other servers connect to `tcp_port`. The server runs only on `cpu`, if that is given.
-    Unless it is `hostile`, it has ClickHouse's default settings and rights."""
+    Unless it is `hostile`, it has ClickHouse's default settings and rights.
+    With `slow_cleanup`, or SLOW_CLEANUP=1 in the environment, it keeps ClickHouse's own cleanup periods."""
 
     pages = ("clickhouse.md",)
 
-    def __init__(self, path, port, profiles=None, config="", tcp_port=None, cpu=None, access="", hostile=True):
+    def __init__(self, path, port, profiles=None, config="", tcp_port=None, cpu=None, access="", hostile=True,
+                 slow_cleanup=False):
         self.path, self.port, self.process = pathlib.Path(path), port, None
         self.tcp_port, self.cpu, self.env = tcp_port, cpu, {}
         self.url = f"http://127.0.0.1:{port}"
@@ -69,7 +72,9 @@ class RealClickHouse:
                     **(profiles or {})}
         grants = {"default": documented_grants(self.pages)} if hostile else {}
         self.path.mkdir(parents=True, exist_ok=True)
-        (self.path / "config.xml").write_text(CONFIG.format(path=self.path, more=config, access=access))
+        cleanup = "" if slow_cleanup or os.environ.get("SLOW_CLEANUP") == "1" else QUICK_CLEANUP
+        (self.path / "config.xml").write_text(
+            CONFIG.format(path=self.path, cleanup=cleanup, more=config, access=access))
         (self.path / "users.xml").write_text(USERS.format(
             profiles="".join(f"<{name}>{xml}</{name}>" for name, xml in profiles.items()),
             users="".join(USER.format(name=name, grants=grants.get(name, "")) for name in profiles)))

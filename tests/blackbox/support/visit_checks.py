@@ -1,9 +1,15 @@
 """A project whose approximate traffic reports are compared with the exact ones."""
+import contextlib
 import datetime as dt
 import uuid
 
 from both_engines import EAGER as SESSIONS_EAGER
+from both_engines import EngineServer
+from capture_kit import environment
+from clickhouse_relay import Relay
+from conftest import free_port
 from mutation_client import Client
+from real_clickhouse import RealClickHouse
 from waiting import wait_for
 
 EAGER = SESSIONS_EAGER | {"TALLYMAN_VISITS_EAGER": "1"}
@@ -67,3 +73,19 @@ class Site(Client):
         """The names of the ClickHouse parts by day, which change when a day is rebuilt."""
         rows = self.sql(f"SELECT DISTINCT day, _part FROM {VISITS} WHERE project = '{self.name}'")
         return dict(map(str.split, rows.splitlines()))
+
+
+@contextlib.contextmanager
+def relayed_sites(workdir, rewrite=lambda _, body: body, count=1, **options):
+    """Projects on an external ClickHouse with these options, behind a relay with that `rewrite`."""
+    with RealClickHouse(workdir / "clickhouse", free_port(), **options) as clickhouse, Relay(clickhouse) as relay:
+        server = EngineServer(workdir / "data", "--clickhouse-url", relay.url, "--clickhouse-readers", "file",
+                              "--query-table", "on", env=environment() | EAGER)
+        server.clickhouse, relay.rewrite = clickhouse, rewrite
+        try:
+            server.start()
+            sites = [Site(server) for _ in range(count)]
+            server.allow_queries()
+            yield sites
+        finally:
+            server.stop()

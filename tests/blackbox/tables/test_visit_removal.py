@@ -3,14 +3,10 @@ import contextlib
 import threading
 
 import pytest
-from both_engines import EngineServer, engines, serving
-from capture_kit import environment
-from clickhouse_relay import Relay
-from conftest import free_port
+from both_engines import engines, serving
 from mutation_client import edit_database
-from real_clickhouse import RealClickHouse
 from stored_text import holders
-from visit_checks import EAGER, VISITS, Site, view
+from visit_checks import EAGER, VISITS, Site, relayed_sites, view
 from waiting import HANG_SECONDS, wait_for
 
 SECRET = "/only-ann-was-here"
@@ -85,6 +81,34 @@ def test_a_physical_erasure_removes_a_part_that_was_detached():
         assert pages(site.check()) == ["/"]
 
 
+def test_a_physical_erasure_keeps_other_projects_days_with_clickhouse_s_own_cleanup_periods(workdir):
+    with relayed_sites(workdir, count=2, slow_cleanup=True) as (site, other):
+        fill(site)
+        fill(other, "/other")
+        for table in "events_v2", "sessions_v1", "persons_v1", "person_ids_v1":  # or they would take minutes
+            site.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1, cleanup_delay_period = 1, "
+                     "max_cleanup_delay_period = 1, cleanup_delay_period_random_add = 0")
+        site.server.allow_queries()  # its restart ends the waits that began under the old periods
+        identity = "SELECT uuid FROM system.tables WHERE database = 'tallyman' AND name = 'visits_v1'"
+        before = other.check() and other.parts(), site.sql(identity)
+        site.server.cli("person", "erase", site.name, "ann", "--physical", "--yes", check=0)
+        assert not holders(workdir, [SECRET])
+        assert (other.parts(), site.sql(identity)) == before
+
+
+def test_a_project_that_a_deletion_makes_too_small_loses_its_rows_without_a_listing(workdir):
+    def lists_all_as_large(_, body):  # as between the hourly listings
+        return body.replace(b"max(is_large) AS is_large", b"1 AS is_large")
+
+    with relayed_sites(workdir, lists_all_as_large) as (site,):
+        ann = view("ann", "03-25T10:00", SECRET)
+        site.send(ann)
+        assert site.approximate() and site.parts()
+        site.delete(ann["uuid"])
+        site.settle()
+        wait_for(lambda: not site.parts())
+
+
 def test_a_deleted_project_leaves_no_rows(server):
     site, other = server.sites.pop(), server.sites.pop()
     fill(site, "/old")
@@ -138,17 +162,12 @@ class Brake:
 
 @contextlib.contextmanager
 def braked(workdir):
-    with RealClickHouse(workdir / "clickhouse", free_port()) as clickhouse, Relay(clickhouse) as relay:
-        server = EngineServer(workdir / "data", "--clickhouse-url", relay.url, "--clickhouse-readers", "file",
-                              "--query-table", "on", env=environment() | EAGER)
-        server.clickhouse, relay.rewrite = clickhouse, Brake()
+    brake = Brake()
+    with relayed_sites(workdir, brake) as (site,):
         try:
-            site = Site(server.start())
-            server.allow_queries()
-            yield site, relay.rewrite
+            yield site, brake
         finally:
-            relay.rewrite.open.set()
-            server.stop()
+            brake.open.set()
 
 
 def test_nobody_waits_for_a_build_and_its_rows_do_not_outlive_a_deletion(workdir):

@@ -1,6 +1,7 @@
 """Approximate traffic reports. Without a session across midnight, they must equal the exact ones."""
 import datetime as dt
 import os
+import pathlib
 import re
 import shutil
 from zoneinfo import ZoneInfo
@@ -9,10 +10,11 @@ import pytest
 from both_engines import engines, serving
 from capture_kit import environment
 from capture_world import Far
-from conftest import verify
+from clickhouse_relay import refusal
+from conftest import BINARY, verify
 from sample_visits import ODD, Sample
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
-from visit_checks import EAGER, VISITS, Site, figures, view
+from visit_checks import EAGER, VISITS, Site, figures, relayed_sites, view
 from waiting import wait_for
 
 ZONE = "Europe/Berlin"  # its clocks changed on 30 March
@@ -198,6 +200,68 @@ def test_what_is_lost_is_built_again_without_an_alarm(server, loss):
 
 
 @integration
+@pytest.mark.parametrize("cause", ["links", "events", "loss"])
+def test_a_day_whose_replaced_part_has_returned_is_never_read(cause):
+    """Before 26.7, a restart of ClickHouse can load such a part again. After a loss, both builds have the same rows."""
+    with serving("embedded", env=EAGER) as server:
+        site = Site(server)
+        site.send(view("phone", "03-25T10:00"), view("laptop", "03-25T11:00"), view("bob", "03-27T10:00"))
+        first = site.approximate() and site.parts()["2025-03-25"]
+        site.sql(f"CREATE TABLE tallyman.replaced ENGINE = Log AS SELECT * FROM {VISITS} WHERE day = '2025-03-25'")
+        if cause == "links":
+            site.send(*(view("ann", "04-05T10:00", event="$identify", **{"$anon_distinct_id": device})
+                        for device in ("phone", "laptop")))
+        elif cause == "events":
+            site.send(view("cid", "03-25T12:00"))
+        else:
+            site.sql(f"ALTER TABLE {VISITS} DROP PART '{first}'")
+        wait_for(lambda: site.approximate() and site.parts().get("2025-03-25", first) != first)
+        wait_for(lambda: figures(site.approximate()) == figures(site.traffic()))
+        server.cli("sinks", "pause", check=0)
+        site.sql(f"INSERT INTO {VISITS} SELECT * FROM tallyman.replaced")
+        site.sql(f"OPTIMIZE TABLE {VISITS} FINAL")
+        mixed = site.parts()["2025-03-25"]
+        assert server.stop() == 0
+        server.start()
+        server.cli("sinks", "resume", check=0)
+        assert site.check() and site.parts()["2025-03-25"] != mixed
+
+
+@integration
+def test_a_table_with_other_definitions_is_built_again(workdir):
+    """In the earlier release, which is a copy of this one, a channel has another name."""
+    def channels(report):
+        return [row["value"] for row in report["channels"]]
+
+    def restart(binary):
+        assert server.stop() == 0
+        server.binary = binary
+        server.start()
+
+    earlier = pathlib.Path(shutil.copy(BINARY, workdir))
+    earlier.write_bytes(earlier.read_bytes().replace(b"'direct', 'other')", b"'direct', 'extra')"))
+    with serving("external", "--query-table", "on", env=EAGER) as server:
+        restart(earlier)
+        site = Site(server)
+        server.allow_queries()
+        site.send(view("ann", "03-25T10:00", **{"$referring_domain": "news.example"}))
+        assert channels(site.approximate()) == ["extra"]
+        restart(BINARY)
+        assert channels(site.check()) == ["other"]
+
+
+@integration
+def test_it_is_built_where_a_lambda_gives_no_constant(workdir):
+    """Before ClickHouse 24.11, roundDown refuses an array from arrayMap."""
+    def rewrite(_, body):
+        return refusal(44) if re.search(rb"roundDown\(.*->", body) else body
+
+    with relayed_sites(workdir, rewrite) as (site,):
+        site.send(view("ann", "03-25T10:00"))
+        assert site.check()["current"]["visitors"] == 1
+
+
+@integration
 def test_no_statement_of_a_project_reaches_another_project_s_rows(server):
     site, other = server.sites.pop(), server.sites.pop()
     other.send(view("secret", "03-25T10:00", "/secret"))
@@ -227,11 +291,11 @@ def test_readers_without_the_right_to_visits_or_without_their_policy_are_refused
         other.approximate()
         policy = r"<visits_v1>.*</visits_v1>"
         server.allow_queries(lambda xml: re.sub(rf"{policy}|, SELECT ON `\w+`.visits_v1", "", xml))
-        refusal = site.request("POST", "query", {"sql": "SELECT count() FROM sessions"})
-        assert refusal.status == 503 and b"tallyman clickhouse readers" in refusal.body
+        refused = site.request("POST", "query", {"sql": "SELECT count() FROM sessions"})
+        assert refused.status == 503 and b"tallyman clickhouse readers" in refused.body
         server.allow_queries(lambda xml: re.sub(policy, "", xml))
-        refusal = site.request("POST", "query", {"sql": "SELECT pages FROM q_columns.visits_v1"})
-        assert refusal.status == 503 and b"foreign rows in visits_v1" in refusal.body
+        refused = site.request("POST", "query", {"sql": "SELECT pages FROM q_columns.visits_v1"})
+        assert refused.status == 503 and b"foreign rows in visits_v1" in refused.body
         assert b"secret" not in site.request("POST", "traffic", {"to": "2025-03-25", "approximate": True}).body
         assert "DEFINER" not in site.sql("SHOW CREATE q_columns.visits_v1")
 

@@ -150,7 +150,7 @@ static struct visit_day judge_day(const struct visit_finding *found, const struc
     } else if (known != NULL) {
         is_sound = is_sound && known->stamp == stamp && known->rows == found->rows;
     }
-    if (is_sound && (stamp == found->stamp || (known != NULL && only_added))) {
+    if (is_sound && !found->mixed && (stamp == found->stamp || (known != NULL && only_added))) {
         day.built = true;
         day.stamp = stamp;
         day.rows = found->rows;
@@ -202,6 +202,11 @@ static void adopt_survey(struct visit_project *p, const struct visit_project *ne
     mutex_unlock(&visits.mutex);
 }
 
+static bool has_removals(const struct visit_project *p)
+{
+    return visit_count_removals(p) != p->surveyed_removals;
+}
+
 static void survey(struct script *s, struct visit_project *p, const struct visit_rules *rules)
 {
     struct visit_project next = {.rules = rules->hash,
@@ -220,6 +225,9 @@ static void survey(struct script *s, struct visit_project *p, const struct visit
     if (began) {
         visit_survey(&w, next.first_day, next.last_day, &findings);
         judge_days(p, &findings, &next, &unwanted);
+    } else if (w.is_small || has_removals(p)) {
+        /* Without a comparison, any day may have what was removed, and SQL can read it. */
+        visit_drop_rows(s, p->name);
     }
     FOR_EACH_FINDING (found, &findings) {
         unstored += found->unstored;
@@ -255,11 +263,6 @@ static struct visit_day *next_day(struct visit_project *p)
         due = due == NULL && d->due ? d : due;
     }
     return due;
-}
-
-static bool has_removals(const struct visit_project *p)
-{
-    return visit_count_removals(p) != p->surveyed_removals;
 }
 
 static void build(struct script *s, struct visit_project *p, const struct visit_rules *rules,

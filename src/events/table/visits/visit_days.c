@@ -1,6 +1,7 @@
 /* The statements that build and remove days of the table of visits. */
 #include <stdio.h>
 
+#include "base/hash.h"
 #include "base/thread.h"
 #include "events/schema/views.h"
 #include "events/table/visits/visit_state.h"
@@ -11,10 +12,11 @@ SQL_FILE(visit_days_sql, "src/events/table/visits/visit_days.sql");
 #define POLL_MS        200
 #define LEFTOVER_POLLS 150 /* after these, the whole table is dropped */
 #define FINDINGS_BYTES (16u << 20)
+#define EDITION_LEN    16 /* hexadecimal digits */
 
-/* Expands and sends `sql`, which can also use the names of session_table.sql. */
-static bool run(struct visit_work *w, const char *sql, int64_t first_day, int64_t last_day,
-                const struct sql_value *more)
+/* Expands `sql`, which can also use the names of session_table.sql. */
+static void put(struct buf *out, const struct visit_work *w, const char *sql, int64_t first_day,
+                int64_t last_day, const struct sql_value *more)
 {
     const struct sql_scope own = {
         visit_days_sql,
@@ -23,8 +25,14 @@ static bool run(struct visit_work *w, const char *sql, int64_t first_day, int64_
                    {"before", .sql = w->before}, {"project's hash", .sql = w->project_hash}),
         NULL};
 
+    session_plan_put_in(out, &w->plan, sql, more, own);
+}
+
+static bool run(struct visit_work *w, const char *sql, int64_t first_day, int64_t last_day,
+                const struct sql_value *more)
+{
     w->plan.lacks_condition_cache = table_of(w->s)->sessions.lacks_condition_cache;
-    session_plan_put_in(&w->s->sql, &w->plan, sql, more, own);
+    put(&w->s->sql, w, sql, first_day, last_day, more);
     return script_send(w->s);
 }
 
@@ -63,7 +71,9 @@ bool visit_work_begin(struct visit_work *w, const char *project, const char *zon
     number_text(w->before, script_count(w->s, "SELECT toUnixTimestamp64Milli(now64(3)) AS n"));
     query_table_await_inserts(w->s);
     session_plan_read(w->s, &w->plan, project, NULL, NULL);
-    return !w->s->failed && w->plan.intact && w->plan.events >= visit_events_min();
+    bool is_readable = !w->s->failed && w->plan.intact;
+    w->is_small = is_readable && w->plan.events < visit_events_min();
+    return is_readable && !w->is_small;
 }
 
 bool visit_work_held(const struct visit_work *w, const char *project)
@@ -90,7 +100,8 @@ void visit_survey(struct visit_work *w, int64_t first_day, int64_t last_day, str
             .held_stamp = (uint64_t)statement_number(row, "held_stamp"),
             .held_rules = (uint64_t)statement_number(row, "held_rules"),
             .rows = (uint64_t)statement_number(row, "rows"),
-            .links = (uint64_t)statement_number(row, "links")};
+            .links = (uint64_t)statement_number(row, "links"),
+            .mixed = statement_number(row, "mixed") != 0};
 
         buf_put(out, &found, sizeof found);
     }
@@ -139,11 +150,41 @@ void visit_list_projects(struct script *s, struct buf *out)
     script_take_output(s, out);
 }
 
+/* Rows hold the results of definitions, such as a visit's channel, which a release can change. */
+static void hash_definitions(struct script *s, char out[EDITION_LEN + 1])
+{
+    const struct sql_value *blanks = SQL_VALUES(
+        {"edition", .sql = ""}, {"definer", .sql = ""}, {"strict", .sql = EXTERNAL_STRICT},
+        {"own project", .sql = OWN_PROJECT}, {"stamp", .sql = ""}, {"rules", .sql = ""},
+        {"and unstored parts", .sql = "{{unstored parts}}"}, {"kept parts", .sql = ""},
+        {"links version", .sql = ""}, {"settings", .sql = ""});
+    uint8_t digest[SHA256_LEN];
+    struct buf text = {0};
+    struct sha256 hash;
+
+    put(&text, &(struct visit_work){0}, "{{definitions}}", 0, 0, blanks);
+    if (text.failed) {
+        script_fail(s, "out of memory");
+    }
+    sha256_start(&hash);
+    sha256_add(&hash, text.ptr, text.len);
+    sha256_end(&hash, digest);
+    hex_encode(out, digest, EDITION_LEN / 2);
+    buf_free(&text);
+}
+
 void visit_create_table(struct script *s)
 {
     bool embedded = s->target->embedded;
+    char edition[EDITION_LEN + 1] = "";
+    const struct sql_value *values = SQL_VALUES({"edition", .sql = edition});
 
-    (void)run_plain(s, "{{create table}}", NULL);
+    hash_definitions(s, edition);
+    if (run_plain(s, "{{other editions}}", values) && script_column(s, "n") != 0) {
+        (void)run_plain(s, "{{drop view}}", NULL);
+        visit_drop_table(s);
+    }
+    (void)run_plain(s, "{{create table}}", values);
     (void)run_plain(
         s, "{{create view}}",
         SQL_VALUES({"definer", .sql = embedded ? "DEFINER = viewer SQL SECURITY DEFINER " : ""},
@@ -284,7 +325,7 @@ static void drop_outdated(struct script *s, const char *project)
         visit_survey(&w, first_day, last_day, &findings);
     }
     FOR_EACH_FINDING (found, &findings) {
-        if (found->rows != 0 && found->held_stamp != found->stamp) {
+        if (found->rows != 0 && (found->mixed || found->held_stamp != found->stamp)) {
             visit_drop_day(&w, found->day);
         }
     }

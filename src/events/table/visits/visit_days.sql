@@ -2,10 +2,12 @@
 
 -- A row is what one person did in one session on one day. The columns from `referrer` to `os` are those of its first
 -- view. `pages` and `hosts` have an element for each view, and `names` one for each other event.
--- `level >= n` selects one person in 2^n. `links_version` is that of the newest link between IDs when the day was built.
+-- `level >= n` selects one person in 2^n. `links_version` is that of the newest link between IDs when the day was built,
+-- and `built_ms` tells one build of a day from another.
 --
 -- A day is one ClickHouse part, so it is whole or missing. No number of broken parts keeps a server from starting.
 -- Its granules are large, because each one repeats the dictionaries of its columns.
+-- A physical erasure waits for replaced parts to go, and by default a server looks for them only every 30 to 300 seconds.
 -- name: create table
 CREATE TABLE IF NOT EXISTS tallyman.visits_v1 (
   project LowCardinality(String),
@@ -37,12 +39,15 @@ CREATE TABLE IF NOT EXISTS tallyman.visits_v1 (
   names Array(LowCardinality(String)),
   stamp UInt64,
   rules UInt64,
-  links_version UInt64)
+  links_version UInt64,
+  built_ms UInt64)
 ENGINE = MergeTree()
 PARTITION BY (cityHash64(project), day)
 ORDER BY (project, level, start)
 SETTINGS index_granularity = 32768, fsync_after_insert = 1, fsync_part_directory = 1, old_parts_lifetime = 1,
+  cleanup_delay_period = 3, max_cleanup_delay_period = 3, cleanup_delay_period_random_add = 1,
   remove_empty_parts = 1, max_suspicious_broken_parts = 1000000, max_suspicious_broken_parts_bytes = 1000000000000000
+COMMENT '{{edition}}'
 
 -- Indexes are hidden as in the other views (views.h).
 -- name: create view
@@ -55,12 +60,19 @@ SELECT * REPLACE (
   if(strict, identity(start), start) AS start)
 FROM (SELECT * FROM tallyman.visits_v1 WHERE 1{{own project}})
 
+-- The edition is a hash of this text.
+-- name: definitions
+{{create table}} {{create view}} {{stamps}} {{stage day}}
+-- name: other editions
+SELECT count() AS n FROM system.tables WHERE database = 'tallyman' AND name = 'visits_v1' AND comment != '{{edition}}'
+
 -- name: catalog
 SELECT countIf(name != 'sessions_v1') AS n, sumIf(ifNull(total_rows, 0), name = 'sessions_v1') AS session_rows
 FROM system.tables WHERE database = 'tallyman' AND name IN ('sessions_v1', 'visits_v1', 'visits_v1_staging')
 
 -- name: read stamps
-SELECT sum(cityHash64(project, day, stamp, rules, links_version)) AS n FROM tallyman.visits_v1 SETTINGS {{in the background}}
+SELECT sum(cityHash64(project, day, stamp, rules, links_version, built_ms)) AS n FROM tallyman.visits_v1
+SETTINGS {{in the background}}
 
 -- name: projects
 SELECT project, max(is_large) AS is_large FROM (
@@ -105,21 +117,26 @@ GROUP BY day
 SELECT stamp, events, unstored, (SELECT max(version) {{own links}}) AS links_version FROM ({{stamps}})
 SETTINGS {{settings}}
 
--- `changes` counts the links between IDs that follow each day's build, up to the next one.
+-- `changes` counts the links between IDs that follow each day's build, up to the next one. Before ClickHouse 24.11,
+-- arrayMap never returns a constant, which roundDown needs.
+-- Before 26.7, a restart can load a replaced part again. Its day is then `mixed`, also once the parts have merged.
 -- name: survey
 WITH
-  (SELECT groupArray((day, stamp, rules, rows, links_version)) FROM (
-    SELECT day, any(stamp) AS stamp, any(rules) AS rules, count() AS rows, any(links_version) AS links_version
+  (SELECT groupArray((day, stamp, rules, rows, links_version, mixed)) FROM (
+    SELECT day, any(stamp) AS stamp, any(rules) AS rules, count() AS rows, any(links_version) AS links_version,
+      min(built_ms) != max(built_ms) AS mixed
     {{own rows}} GROUP BY day)) AS held,
   (SELECT groupArray((mark, n)) FROM (
-    SELECT roundDown(toUInt64(version - 1), arrayPushFront(arrayMap(one -> one.5, held), toUInt64(0))) AS mark, count() AS n
+    SELECT roundDown(toUInt64(version - 1), arrayPushFront(tupleElement(held, 5), toUInt64(0))) AS mark, count() AS n
     {{own links}} GROUP BY mark)) AS changes
 SELECT toUInt16(day) AS number, max(stamp) AS stamp, max(events) AS events, max(unstored) AS unstored,
-  max(held_stamp) AS held_stamp, max(held_rules) AS held_rules, max(held_rows) AS rows, max(new_links) AS links
+  max(held_stamp) AS held_stamp, max(held_rules) AS held_rules, max(held_rows) AS rows, max(new_links) AS links,
+  max(is_mixed) AS mixed
 FROM (
-  SELECT day, stamp, events, unstored, 0 AS held_stamp, 0 AS held_rules, 0 AS held_rows, 0 AS new_links FROM ({{stamps}})
+  SELECT day, stamp, events, unstored, 0 AS held_stamp, 0 AS held_rules, 0 AS held_rows, 0 AS new_links, 0 AS is_mixed
+  FROM ({{stamps}})
   UNION ALL
-  SELECT own.1, 0, 0, 0, own.2, own.3, own.4, arraySum(change -> if(change.1 >= own.5, change.2, 0), changes)
+  SELECT own.1, 0, 0, 0, own.2, own.3, own.4, arraySum(change -> if(change.1 >= own.5, change.2, 0), changes), own.6
   FROM (SELECT arrayJoin(held) AS own))
 GROUP BY day
 ORDER BY day DESC
@@ -156,7 +173,7 @@ SELECT {{project}}, toDate({{first day}}), least(bitCount(bitXor(who, who - 1)) 
   is_somebody, is_person, pageview_count, size, duration, bounced,
   {{origin's owner}}, if(pageview_count > 0, {{channel}}, ''), origin, utm_source, utm_medium,
   fields[4], fields[5], fields[6], fields[7], fields[8], entry_path, exit_path, seen, sites, sent,
-  {{stamp}}, {{rules}}, {{links version}}
+  {{stamp}}, {{rules}}, {{links version}}, {{before}}
 FROM (
   SELECT *, first_origins AS origins, CAST(if(pageview_count > 0, first_origins, '[]'), 'Array(String)') AS fields,
     toLowCardinality(fields[1]) AS origin, toLowCardinality(fields[2]) AS utm_source,
@@ -202,6 +219,8 @@ ALTER TABLE tallyman.visits_v1 DROP {{partition}} SETTINGS max_partition_size_to
 SELECT DISTINCT toUInt16(day) AS number {{own rows}}
 -- name: drop staging table
 DROP TABLE IF EXISTS tallyman.visits_v1_staging SYNC SETTINGS max_table_size_to_drop = 0
+-- name: drop view
+DROP VIEW IF EXISTS q_columns.visits_v1
 -- name: drop table
 DROP TABLE IF EXISTS tallyman.visits_v1 SYNC SETTINGS max_table_size_to_drop = 0
 

@@ -77,6 +77,7 @@ struct visit_work {
     char before[NUMBER_BYTES]; /* events that were inserted from then on are left out */
     int64_t began_ms;
     unsigned repairs;
+    bool is_small; /* the project has too few events */
 };
 /* False if the session table cannot be read now, or has too few of its events. */
 bool visit_work_begin(struct visit_work *w, const char *project, const char *zone);
@@ -89,6 +90,7 @@ struct visit_finding {
     int64_t day;
     uint64_t stamp, events, unstored;             /* of its events now */
     uint64_t held_stamp, held_rules, rows, links; /* of its rows, and the links made since */
+    bool mixed;                                   /* its rows are of several builds */
 };
 typedef const struct visit_finding *finding_at;
 static inline bool findings_have(const struct buf *list, finding_at f)
@@ -106,6 +108,7 @@ void visit_drop_day(struct visit_work *w, int64_t day);
 /* Appends a JSON row for each project that has rows or enough events: `project` and `is_large`. */
 void visit_list_projects(struct script *s, struct buf *out);
 
+/* Replaces a table that was made with other definitions. */
 void visit_create_table(struct script *s);
 /* Whether the columns that a survey needs can be read. */
 bool visit_table_is_readable(struct script *s);
