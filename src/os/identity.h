@@ -16,4 +16,17 @@ struct os_origin {
 /* Returns 0 or -errno. */
 int os_origin_of(const char *path, struct os_origin *out) MUST_CHECK;
 
+/* Identifies a file for as long as it is open. */
+struct os_file_id {
+    bool known;
+    uint64_t device, inode;
+};
+
+#define OS_DISPLACED_TEXT " was moved, replaced or deleted while the server ran"
+
+/* Of the open file that `path` should name. `fd` is -1 if only a library has the descriptor. */
+struct os_file_id os_file_id_of(const char *path, int fd);
+/* Whether the path certainly leads to another file now, or to none. */
+bool os_is_displaced(const char *path, const struct os_file_id *id);
+
 #endif

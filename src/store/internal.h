@@ -5,6 +5,7 @@
 
 #include <pthread.h>
 
+#include "os/identity.h"
 #include "store/account.h"
 #include "store/checkpoint.h"
 #include "store/db.h"
@@ -114,13 +115,20 @@ struct store {
     struct control *control;
     struct checkpointer *checkpointer;
     uint64_t wal_frames; /* as of the last commit */
+    struct {
+        char *path;
+        struct os_file_id id;
+    } files[2]; /* the database and its WAL */
     bool poisoned, no_space;
+    bool displaced; /* poisoned only because one of them has lost its name */
     char cause[200];
     int64_t schema_version;
 };
 
 /* Ends all writing until a restart; the first cause stays. */
 void store_poison(struct store *s, const char *cause);
+/* False, and the store is poisoned, if the next start would not find its open files. */
+bool store_check_files(struct store *s);
 /* Reads the instance's sums from project_counters: at open, and of what triggers count at ticks. */
 int store_read_sums(struct store *s, struct account_sums *out, struct err *e) MUST_CHECK;
 /* Submits the job that merges receipts, if it is due and not waiting already. */

@@ -196,6 +196,18 @@ static int open_database(struct store *s, const char *path, struct err *e)
     return r;
 }
 
+static int identify_files(struct store *s, struct err *e)
+{
+    static const char *const suffixes[] = {"", "-wal"};
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < sizeof s->files / sizeof *s->files; i++) {
+        r = path_of(s->data, suffixes[i], &s->files[i].path, e);
+        s->files[i].id = r == 0 ? os_file_id_of(s->files[i].path, -1) : s->files[i].id;
+    }
+    return r;
+}
+
 static int load(struct store *s, const char *path, struct err *e)
 {
     int r = checkpoint_open(path, &s->options, &s->checkpointer, e);
@@ -232,6 +244,9 @@ static void release(struct store *s)
     }
     turn_log_close(s);
     sqlite3_close(s->db);
+    for (size_t i = 0; i < sizeof s->files / sizeof *s->files; i++) {
+        free(s->files[i].path);
+    }
     free(s->turn.why);
     free(s->data);
     free(s);
@@ -302,6 +317,9 @@ int store_open(const char *data, const struct store_options *options, struct sto
         r = r < 0 ? err_os(e, r, "sync", data) : 0;
     }
     if (r == 0) {
+        r = identify_files(s, e);
+    }
+    if (r == 0) {
         r = load(s, path, e);
     }
     free(path);
@@ -337,8 +355,9 @@ int store_close(struct store *s, struct err *e)
     for (int i = 0; i <= STORE_BACKGROUND; i++) {
         ensure(TAILQ_EMPTY(&s->waiting[i]));
     }
-    /* A poisoned store is left as it is: a restart looks at the disk. */
-    if (!s->poisoned) {
+    /* A poisoned store is left as it is: a restart looks at the disk. But it would not find a
+     * deleted WAL, and would apply this one to a database that has replaced ours. */
+    if (!s->poisoned || s->displaced) {
         r = checkpoint_empty(s->checkpointer, e);
         if (r == ERR_NO_SPACE) {
             /* Everything is in the WAL, which the next start reads: nothing is lost or unclean. */
@@ -360,6 +379,21 @@ void store_poison(struct store *s, const char *cause)
         log_line(LOG_ERROR, "store", "no further acknowledgement until a restart: %s", cause);
         metric_set(METRIC_STORE_POISONED, 1);
     }
+}
+
+bool store_check_files(struct store *s)
+{
+    static const char *const causes[] = {STORE_FILE OS_DISPLACED_TEXT,
+                                         STORE_FILE "-wal" OS_DISPLACED_TEXT};
+
+    for (size_t i = 0; i < sizeof s->files / sizeof *s->files; i++) {
+        if (os_is_displaced(s->files[i].path, &s->files[i].id)) {
+            s->displaced = s->displaced || !s->poisoned;
+            store_poison(s, causes[i]);
+            return false;
+        }
+    }
+    return true;
 }
 
 static void gauges(const struct store *s)
@@ -398,7 +432,7 @@ void store_tick(struct store *s)
     if (s->log.waiting) {
         return;
     }
-    if (!s->poisoned) {
+    if (!s->poisoned && store_check_files(s)) {
         look_for_space(s);
         (void)account_measure_disk(s);
         receipts_tick(s);
@@ -411,6 +445,8 @@ void store_tick(struct store *s)
         quarantine_report_damaged(s);
         shrink_tick(s);
         turn_log_tick(s);
+    } else if (s->displaced && s->wal_frames > 0) {
+        checkpoint_if_idle(s->checkpointer, true); /* as store_close does, but before a crash */
     }
     problem_expire(os_clock_mono_ns());
     gauges(s);

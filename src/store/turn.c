@@ -16,7 +16,8 @@
  * and nobody was told of it; after it, it is on the disk.
  *
  * Stops (poisoned): a commit, a write or a checkpoint that fails for another reason than space or
- * memory, and a database found to be malformed. Answers: everything else. */
+ * memory, a database found to be malformed, and a file that has lost its name. Answers: everything
+ * else. */
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "base/stall.h"
@@ -214,6 +215,9 @@ static int commit(struct store *s, struct err *e)
 
     if (r < 0) {
         return r;
+    }
+    if (!store_check_files(s)) {
+        return err_set(e, ERR_STORE_POISONED, "%s", s->cause);
     }
     s->next_id_stored = s->next_id;
     account_turn_keep(s);

@@ -40,6 +40,7 @@
 #include "base/err.h"
 #include "base/slice.h"
 #include "os/bulk.h"
+#include "os/identity.h"
 
 #define UPLOAD_ID_LEN        32
 #define UPLOAD_PROJECT_MAX   128
@@ -169,6 +170,7 @@ struct upload {
     uint64_t reserved_to; /* blocks ahead */
     uint64_t blocks_to;   /* of reserved_to, what the file system gave */
     int fd, state_fd;
+    struct os_file_id file_id; /* of fd */
     uint64_t state_sequence;
     struct blake3 hash;       /* of [0, written) */
     struct blake3 hash_saved; /* of [0, saved) */

@@ -170,7 +170,7 @@ static int sync_parts(struct upload *u, const struct parts *p, struct err *e)
         return err_os(e, r, "sync", "an upload");
     }
     return st.size == u->info.size
-               ? 0
+               ? upload_check_in_place(u, e)
                : err_set_at(e, ERR_IO, st.size, "the upload's file is not as long as declared");
 }
 

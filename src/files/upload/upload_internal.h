@@ -145,6 +145,8 @@ int upload_roll_back_sync(struct upload *u, int code, struct err *e) MUST_CHECK;
 /* Makes ID.state where it is missing, syncs ID.info and uploads/, once, for an upload whose
  * creation did not. */
 int upload_names_sync(struct upload *u, struct err *e) MUST_CHECK;
+/* ERR_IO if the open file has lost its name, so that its bytes must not be acknowledged. */
+int upload_check_in_place(const struct upload *u, struct err *e) MUST_CHECK;
 /* Marks the upload gone, in memory for certain; 0 when ID.gone is durable too. */
 int upload_gone_commit(struct upload *u, const char *reason, struct err *e) MUST_CHECK;
 /* The same where nothing hangs on the file: a failure is logged. */

@@ -82,6 +82,7 @@ static int open_bytes(struct upload *u, struct err *e)
     char path[UPLOADS_PATH_MAX];
     upload_path(u->us, path, u->info.id, "");
     u->fd = os_open(path, O_RDWR, 0);
+    u->file_id = os_file_id_of(path, -1);
     return u->fd < 0 ? err_os(e, u->fd, "open", path) : 0;
 }
 

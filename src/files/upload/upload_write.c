@@ -127,6 +127,15 @@ uint64_t upload_promised(const struct upload *u)
 
 /* ---- syncing ---- */
 
+int upload_check_in_place(const struct upload *u, struct err *e)
+{
+    char path[UPLOADS_PATH_MAX];
+    upload_path(u->us, path, u->info.id, "");
+    return os_is_displaced(path, &u->file_id)
+               ? err_set(e, ERR_IO, "the upload's file" OS_DISPLACED_TEXT)
+               : 0;
+}
+
 int upload_names_sync(struct upload *u, struct err *e)
 {
     char path[UPLOADS_PATH_MAX];
@@ -155,7 +164,8 @@ static int sync_and_save(struct upload *u, struct err *e)
     if (r < 0) {
         return err_os(e, r, "sync", "an upload");
     }
-    r = upload_names_sync(u, e);
+    r = upload_check_in_place(u, e);
+    r = r != 0 ? r : upload_names_sync(u, e);
     if (r != 0 || (u->written == u->info.size && !u->info.is_part) || u->written == u->saved) {
         return r;
     }

@@ -308,7 +308,7 @@ int journal_append(struct journal *j, const struct journal_batch *b, struct jour
         metric_add(r->outcome == JOURNAL_DUPLICATE ? METRIC_JOURNAL_DUPLICATES
                                                    : METRIC_JOURNAL_CONFLICTS,
                    1);
-        return 0;
+        return j->group_events > 0 ? 0 : journal_check_tail(j, e); /* else the commit checks */
     }
     if (journal_check_lifecycle(j, b, r) != 0 ||
         (b->has_precondition && check_precondition(j, b, r) != 0)) {
@@ -454,6 +454,10 @@ int journal_commit(struct journal *j, struct err *e)
     r = os_fdatasync(tail->fd);
     if (r < 0) {
         return write_failed(j, r, "sync", e);
+    }
+    if (journal_check_tail(j, e) != 0) {
+        drop_group(j);
+        return ERR_WRITER_POISONED;
     }
     publish(j);
     if (j->no_space) {

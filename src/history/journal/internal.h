@@ -23,6 +23,7 @@
 #include "history/journal/spare.h"
 #include "history/journal/streams.h"
 #include "history/journal/tail_sums.h"
+#include "os/identity.h"
 
 struct generation {
     uint32_t ordinal;
@@ -67,6 +68,7 @@ struct journal {
     struct journal_options options;
     int lock_fd;
     int groundhog_lock_fd; /* log/.lock, or -1 */
+    struct os_file_id tail_id;
 
     pthread_mutex_t lock;
     struct generation **generations; /* [lock] the last one is the tail */
@@ -148,6 +150,8 @@ static inline struct generation *journal_tail(struct journal *j)
 void journal_poison(struct journal *j, const char *cause);
 /* The same for damage found when opening: a restart will not help. */
 void journal_poison_damaged(struct journal *j, const char *cause);
+/* Poisons, and returns ERR_WRITER_POISONED, if the next start would not find the open tail. */
+int journal_check_tail(struct journal *j, struct err *e) MUST_CHECK;
 /* Takes the result of reading a generation and returns it. ERR_CORRUPT is recorded for the status.
  * Any thread. */
 int journal_note_read(struct journal *j, uint32_t ordinal, int code);

@@ -109,7 +109,8 @@ int journal_rotate(struct journal *j, uint64_t need, struct err *e)
     ensure(j->group_events == 0);
     ensure(closed->events > 0);
     int fd = -1;
-    int r = take_spare(j, &fd, e);
+    int r = journal_check_tail(j, e); /* another file must not get this generation's name */
+    r = r != 0 ? r : take_spare(j, &fd, e);
     if (r != 0) {
         return r;
     }

@@ -43,6 +43,17 @@ void journal_poison_damaged(struct journal *j, const char *cause)
     poison(j, cause, true, false);
 }
 
+int journal_check_tail(struct journal *j, struct err *e)
+{
+    static const char cause[] = "tail.ndjson" OS_DISPLACED_TEXT;
+
+    if (!os_is_displaced(j->layout.tail, &j->tail_id)) {
+        return 0;
+    }
+    journal_poison(j, cause);
+    return err_set(e, ERR_WRITER_POISONED, "%s", cause);
+}
+
 void journal_set_no_space(struct journal *j, bool on, const char *cause)
 {
     mutex_lock(&j->lock);
@@ -69,6 +80,7 @@ struct generation *journal_add_generation(struct journal *j, int fd)
     g->fd = fd;
     g->tail = fd >= 0;
     if (g->tail) {
+        j->tail_id = os_file_id_of(j->layout.tail, fd);
         g->sums = tail_sums_new();
         g->file = g->sums != NULL ? bytes_file_of(fd, j->generation_count) : NULL;
         if (g->file == NULL) {
@@ -301,7 +313,7 @@ void journal_tick(struct journal *j)
         return;
     }
     eraser_tick(j);
-    if (j->poisoned) {
+    if (j->poisoned || journal_check_tail(j, NULL) != 0) {
         return;
     }
     sealer_tick(j);
