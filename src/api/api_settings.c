@@ -22,6 +22,7 @@
 #include "os/os.h"
 #include "store/destination/destination.h"
 #include "store/destination/settings.h"
+#include "store/known_disks.h"
 #include "store/reader.h"
 #include "store/sql.h"
 
@@ -201,6 +202,9 @@ int manage_settings_check(struct call *call, struct err *e)
     r = r != 0 ? r : check_s3_rights(call, given, e);
     r = r != 0 ? r : check_directory(call->m->data, given->directory, e);
     r = r != 0 ? r : check_credentials(call->m->data, given->credentials_file, e);
+    if (r == 0 && given->directory[0] == '/') {
+        known_disk_remember_new(call->m->data, given->directory);
+    }
     if (r == 0) {
         put_warning(call, given);
     }

@@ -69,6 +69,7 @@ struct backup {
     struct progress progress;
     bool overwrites; /* it takes over the databases of the previous staging copy */
     bool refused;    /* by the lineage check */
+    bool made_dir;   /* `dir` did not exist */
     bool named;      /* the list may name the new tree: it stays, whatever fails */
     uint64_t moved;  /* bytes, for progress */
     uint64_t copied_files, copied_bytes, kept_files, kept_bytes;
@@ -244,6 +245,8 @@ int backup_prune(const char *dir, const struct backup_about *latest, struct err 
 /* Makes or checks dir, takes its lock, reads the last backup, removes what an interrupted run left,
  * makes the new tree and begins its list. */
 int backup_begin(struct backup *b, const char *dir, struct err *e) MUST_CHECK;
+/* After the commit: records in the data directory which disk the backup is on. */
+void backup_remember_disk(const struct backup *b);
 /* Syncs everything, and then commits the list; expired backups go. */
 int backup_commit(struct backup *b, struct err *e) MUST_CHECK;
 /* After a failure: gives the space of the new tree back, unless it may be named. */

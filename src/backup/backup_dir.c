@@ -11,6 +11,7 @@
  * Files of the older tree are only read and given second names, so up to step 5 the last backup is
  * untouched, except a staging copy's databases (backup_database.c). Answers: all errors. */
 #include <errno.h>
+#include <libgen.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,6 +22,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "store/known_disks.h"
 #include "store/replication/node_state.h"
 #include "term/output.h"
 
@@ -75,6 +77,49 @@ static int check_place(struct backup *b, struct err *e)
     return r < 0 ? err_os(e, r, "list", b->dir) : 0;
 }
 
+/* Sets b->dir to the real path that `dir` has or would have. False if its parent is missing too. */
+static bool resolve_place(struct backup *b, const char *dir)
+{
+    char parent[BACKUP_ROOT_MAX], name[BACKUP_ROOT_MAX], real[OS_PATH_BYTES];
+    static_assert(sizeof b->dir >= OS_PATH_BYTES, "as realpath needs");
+    if (realpath(dir, b->dir) != NULL) {
+        return true;
+    }
+    (void)snprintf(parent, sizeof parent, "%s", dir);
+    (void)snprintf(name, sizeof name, "%s", dir);
+    b->made_dir = true;
+    return realpath(dirname(parent), real) != NULL &&
+           path_join(b->dir, real[1] != '\0' ? real : "", basename(name), NULL) == 0;
+}
+
+/* A new directory has no record, as when each night's has its date as its name. Its parent may. */
+static int check_disk(struct backup *b, const char *dir, struct err *e)
+{
+    char parent[BACKUP_ROOT_MAX];
+    if (!resolve_place(b, dir) || b->options.staging || b->options.replace) {
+        return 0;
+    }
+    memcpy(parent, b->dir, sizeof parent);
+    if (known_disk_is_absent(b->data, b->dir) ||
+        (b->made_dir && known_disk_is_absent(b->data, dirname(parent)))) {
+        return err_set(e, ERR_REFUSED,
+                       "%.150s " DISK_ABSENT_TEXT ": mount its disk, or if this is its new disk, "
+                       "pass --replace",
+                       b->dir);
+    }
+    return 0;
+}
+
+void backup_remember_disk(const struct backup *b)
+{
+    char parent[BACKUP_ROOT_MAX];
+    known_disk_remember(b->data, b->dir);
+    if (b->made_dir) {
+        memcpy(parent, b->dir, sizeof parent);
+        known_disk_remember(b->data, dirname(parent));
+    }
+}
+
 /* Makes the last component, durably. */
 static int make_place(const char *dir, struct err *e)
 {
@@ -96,7 +141,8 @@ static int make_place(const char *dir, struct err *e)
 
 static int find_place(struct backup *b, const char *dir, struct err *e)
 {
-    int r = make_place(dir, e);
+    int r = check_disk(b, dir, e);
+    r = r != 0 ? r : make_place(dir, e);
     if (r != 0) {
         return r;
     }

@@ -98,6 +98,9 @@ static void record(const struct backup *k, uint64_t started_ms, const char *fail
         return; /* no server has used it */
     }
     os_create_files_as_owner_of(k->data);
+    if (k->named) {
+        backup_remember_disk(k);
+    }
     int r = failure != NULL
                 ? backup_record_failure(k->data, BACKUP_LOCAL, failure, &e)
                 : backup_record_success(k->data, BACKUP_LOCAL, started_ms, 0, warning, &e);

@@ -3,10 +3,18 @@
 #include "os/identity.h"
 
 #include <errno.h>
+#include <inttypes.h>
+#include <linux/magic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/sysmacros.h>
 
 #include "os/os.h"
+
+#define ZFS_SUPER_MAGIC 0x2fc12fc1
 
 static int examine(const char *path, unsigned fields, struct statx *out)
 {
@@ -55,4 +63,69 @@ bool os_is_displaced(const char *path, const struct os_file_id *id)
     int r = examine(path, STATX_INO, &st);
     return r == 0 ? st.stx_ino != id->inode || device_of(&st) != id->device
                   : r == -ENOENT || r == -ENOTDIR;
+}
+
+/* Cuts a real path down to its highest directory on the same device. */
+static int find_top(char *path)
+{
+    struct statx own, above;
+    int r = examine(path, STATX_INO, &own);
+
+    while (r == 0 && path[1] != '\0') {
+        char *slash = strrchr(path, '/');
+        char *end = slash == path ? slash + 1 : slash;
+        char cut = *end;
+
+        *end = '\0';
+        r = examine(path, STATX_INO, &above);
+        if (r == 0 && device_of(&above) != device_of(&own)) {
+            *end = cut;
+            break;
+        }
+    }
+    return r;
+}
+
+/* Two new file systems can have equal roots, but only one has its root this far up the path. */
+static int name_by_top(const char *path, uint32_t type, char out[OS_DISK_NAME_BYTES])
+{
+    struct os_origin origin;
+    char *top = realpath(path, NULL);
+
+    if (top == NULL) {
+        return -errno;
+    }
+    int r = find_top(top);
+    r = r != 0 ? r : os_origin_of(top, &origin);
+    if (r == 0) {
+        (void)snprintf(out, OS_DISK_NAME_BYTES, "%" PRIx32 " %" PRIu64 " %" PRIu64 " %zu", type,
+                       origin.inode, origin.born_ns, strlen(top));
+    }
+    free(top);
+    return r;
+}
+
+int os_disk_name(const char *path, char out[OS_DISK_NAME_BYTES])
+{
+    struct statfs fs;
+    uint64_t id = 0;
+
+    if (statfs(path, &fs) != 0) {
+        return -errno;
+    }
+    uint32_t type = (uint32_t)fs.f_type;
+    switch (type) {
+    case EXT4_SUPER_MAGIC: /* its f_fsid comes from its UUID */
+        memcpy(&id, &fs.f_fsid, sizeof id);
+        break;
+    case XFS_SUPER_MAGIC: /* theirs can change with the device number, or at an import */
+    case BTRFS_SUPER_MAGIC:
+    case F2FS_SUPER_MAGIC:
+    case ZFS_SUPER_MAGIC:
+        return name_by_top(path, type, out);
+    default:
+        break;
+    }
+    (void)snprintf(out, OS_DISK_NAME_BYTES, "%" PRIx32 " %" PRIx64, type, id);
+    return 0;
 }

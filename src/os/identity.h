@@ -29,4 +29,10 @@ struct os_file_id os_file_id_of(const char *path, int fd);
 /* Whether the path certainly leads to another file now, or to none. */
 bool os_is_displaced(const char *path, const struct os_file_id *id);
 
+#define OS_DISK_NAME_BYTES 96
+
+/* Names the file system that holds `path`, in one line that a reboot does not change. Network and
+ * memory file systems are named only by their type. Returns 0 or -errno. */
+int os_disk_name(const char *path, char out[OS_DISK_NAME_BYTES]) MUST_CHECK;
+
 #endif

@@ -226,6 +226,7 @@ SUITES = {
     "backup cold": pytest("tests/blackbox/backup/test_backup.py", "-k", "without_a_server and kill"),
     "copied tier": pytest("tests/blackbox/engine/test_cold_tier.py", "-k", "a_copy_of"),
     "displaced files": pytest("tests/blackbox/server/test_displaced_files.py", "-k", "not healthy"),
+    "absent disks": pytest("tests/blackbox/backup/test_absent_disks.py"),
     "backup use": pytest("tests/blackbox/backup/test_backup.py", "-k", "in_use_comes_back"),
     "pause": pytest("tests/blackbox/backup/test_backup.py", "-k", "pause_and_resume or sinks_without"),
     # ---- followers ----
@@ -1673,6 +1674,13 @@ MUTANTS = [
      [("src/history/journal/rotate.c", "int r = journal_check_tail(j, e);", "int r = 0;")], ["displaced files"]),
     ("receipt-for-a-displaced-file", "an upload gets a receipt although its file is gone",
      [("src/files/upload/upload_write.c", "return os_is_displaced(path, &u->file_id)", "return false")], ["displaced files"]),
+    ("backup-to-an-absent-disk", "a backup lands below a mount point, and succeeds",
+     [(BACKUP + "dir.c", "b->options.staging || b->options.replace) {", "b->options.staging || true) {")], ["absent disks"]),
+    ("files-to-an-absent-disk", "files are verified below a mount point, and their local copies deleted",
+     [("src/files/target/directory.c", "if (known_disk_is_absent(job->data, job->place)) {", "if (false) {")], ["absent disks"]),
+    ("disk-known-by-its-number", "a reboot stops deliveries to an empty directory on XFS",
+     [("src/os/identity.c", "return name_by_top(path, type, out);",
+       "(void)name_by_top;\n        memcpy(&id, &fs.f_fsid, sizeof id);\n        break;")], ["absent disks"]),
     # ---- backup, restore, pause ----
     ("backup-commit-before-the-names", "a backup counts before the names of its files are on the disk",
      [(BACKUP + "dir.c", "        r = sync_directories(b, e);\n", "        (void)sync_directories;\n")],

@@ -39,7 +39,8 @@ static int64_t now_s(void)
 
 struct artifact_job deliver_job_of(const struct deliver *d, const struct delivery_plan *p)
 {
-    return (struct artifact_job){.package_id = p->package_id,
+    return (struct artifact_job){.data = d->options->data,
+                                 .package_id = p->package_id,
                                  .place = p->to.directory,
                                  .s3 = &p->to.s3,
                                  .identifier = p->identifier,

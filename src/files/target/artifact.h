@@ -45,6 +45,7 @@ struct artifact_endpoints {
 };
 
 struct artifact_job {
+    const char *data;             /* the data directory; NULL: no disk is remembered */
     const char *package_id;       /* 64 hex digits */
     const char *place;            /* of the sink: a directory; "" where endpoints say it */
     const char *identifier;       /* the folder, item or prefix at that place */

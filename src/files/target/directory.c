@@ -20,7 +20,7 @@
  * asked again by the next send; file systems that lose a name that way take no more writes.
  *
  * Answers (verdicts): a fault of the destination, or of reading the local file, is RETRY: an absent
- * directory, no space, EIO, no permission. Local bytes that are missing or different, and another
+ * directory or disk, no space, EIO, no permission. Local bytes that are missing or different, and another
  * file under a remote name, are PARKED: time does not mend them. */
 #include "files/target/directory.h"
 
@@ -35,6 +35,7 @@
 #include "os/bulk.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
+#include "store/known_disks.h"
 
 #define PATH_BYTES  6200
 #define TEMP_BYTES  (64 + 32)
@@ -362,13 +363,29 @@ static bool folder_is_one(const struct paths *p, struct artifact_verdict *out)
     return true;
 }
 
+static bool disk_there(const struct artifact_job *job, struct artifact_verdict *out)
+{
+    if (job->data == NULL) {
+        return true;
+    }
+    if (known_disk_is_absent(job->data, job->place)) {
+        out->scope = ARTIFACT_PLACE;
+        return say(out, ARTIFACT_RETRY, "",
+                   "%s " DISK_ABSENT_TEXT ": mount its disk, or if this is its new disk, create "
+                   "any file in it",
+                   job->place);
+    }
+    known_disk_remember(job->data, job->place);
+    return true;
+}
+
 static bool place_there(const struct artifact_job *job, struct artifact_verdict *out)
 {
     struct os_stat st;
     int r = os_stat(job->place, &st);
 
     if (r == 0 && (st.mode & S_IFMT) == S_IFDIR) {
-        return true;
+        return disk_there(job, out);
     }
     out->scope = ARTIFACT_PLACE;
     if (r < 0 && r != -ENOENT && r != -ENOTDIR) {
@@ -475,6 +492,9 @@ static void directory_check(const struct artifact_job *job, struct artifact_verd
             missing = true;
             (void)say(out, ARTIFACT_RETRY, "", "%s", p.file);
         }
+    }
+    if (missing && !place_there(job, out)) { /* its disk went during the check */
+        return;
     }
     out->missing = missing;
     out->outcome = missing ? ARTIFACT_RETRY : ARTIFACT_VERIFIED;

@@ -1,0 +1,143 @@
+"""Backups and file destinations notice a disk that is not mounted, and nothing else."""
+import shutil
+import subprocess
+
+import pytest
+from backup_kit import problems
+from file_delivery import running
+from file_steps import delivered, restore
+from file_systems import mounts  # noqa: F401
+from waiting import wait_for
+
+pytestmark = [pytest.mark.privileged, pytest.mark.no_engine]
+ABSENT = "on another disk than at its last use"
+
+
+@pytest.fixture
+def world(mounts, workdir):  # noqa: F811
+    with running(workdir) as started:
+        started.mounts = mounts
+        yield started
+
+
+def collect(place):
+    for folder in place.iterdir():
+        shutil.rmtree(folder)
+
+
+def wait_absent(world, file):
+    wait_for(lambda: ABSENT in str(world.delivery(file)))
+
+
+@pytest.mark.parametrize("kind", ["ext4", "xfs"])
+@pytest.mark.parametrize("names", [["", ""], ["backups", "backups"], ["monday", "tuesday"]], ids=["top", "below", "dated"])
+def test_a_backup_needs_its_disk(mounts, server, workdir, kind, names):  # noqa: F811
+    below = mounts.mount(workdir / "below", mounts.image("below", kind))
+    image = mounts.image("disk", kind)
+    point = mounts.mount(below / "point", image)
+    first, second = (point / name for name in names)
+    server.cli("backup", first, check=0)
+    mounts.unmount(point)
+    for _ in range(2):
+        message = server.cli("backup", second, check=1).stderr
+        assert ABSENT in message and "--replace" in message and not any(point.iterdir())
+    wait_for(lambda: ("backup_failing", "local") in problems(server))
+
+    mounts.mount(point, image)
+    mounts.renumber(point, image)
+    subprocess.run(["find", point, "-mindepth", "1", "-delete"], check=True)  # as by a script that archives each backup
+    server.cli("backup", second, check=0)
+
+    mounts.unmount(point)
+    server.cli("backup", second, "--replace", check=0)
+    subprocess.run(["find", point, "-mindepth", "1", "-delete"], check=True)
+    server.cli("backup", second, check=0)
+
+
+@pytest.mark.parametrize("kind", ["ext4", "xfs"])
+def test_a_volume_of_a_container_is_absent_although_it_is_a_mount_point(mounts, server, workdir, kind):  # noqa: F811
+    host = mounts.mount(workdir / "host", mounts.image("host", kind))
+    point = mounts.mount(host / "point", mounts.image("disk", kind))
+    volume = mounts.mount(workdir / "volume", point, "--bind")
+    server.cli("backup", volume, check=0)
+    for path in volume, point:
+        mounts.unmount(path)
+    mounts.mount(volume, point, "--bind")
+    assert ABSENT in server.cli("backup", volume, check=1).stderr
+
+
+def test_files_wait_for_their_disk(world):
+    image = world.mounts.image("disk")
+    place = world.mounts.mount(world.workdir / "films", image)
+    world.cli("project", "create", "films", "--directory", place)
+    world.mounts.unmount(place)
+    world.cli("project", "set", "films", "--directory", place)
+    file = world.accept(place, name="a.bin")
+    wait_absent(world, file)
+    assert not any(place.iterdir())
+    wait_for(lambda: "mount its disk" in str(world.server.get("/api/v1/status", unix=True).json["problems"]))
+    world.mounts.mount(place, image)
+    world.cli("park", "retry", file.id)
+    world.check_delivered(file, place)
+
+    world.mounts.unmount(place)
+    file = world.accept(place, name="a.bin")
+    wait_absent(world, file)
+    (place / "new-disk").touch()
+    world.cli("park", "retry", file.id)
+    world.check_delivered(file, place)
+    (place / "new-disk").unlink()
+    collect(place)
+    delivered(world, place)
+
+
+def test_an_absent_disk_is_not_taken_for_consumers_that_removed_everything(world):
+    image = world.mounts.image("disk")
+    place = world.mounts.mount(world.workdir / "films", image)
+    world.cli("project", "create", "films", "--directory", place, "--consumers-remove")
+    file = delivered(world, place)
+    world.mounts.unmount(place)
+    world.cli("project", "set", "films", "--retention", "1s")
+    world.wait_kept(file, ABSENT)
+
+
+@pytest.mark.parametrize("kind", ["ext4", "xfs", "tmpfs"])
+def test_an_empty_directory_works_after_a_reboot_a_restore_and_a_move(world, kind):
+    def new_disk(name):
+        return ["tmpfs", "-t", "tmpfs"] if kind == "tmpfs" else [world.mounts.image(name, kind)]
+
+    disk = new_disk("old")
+    place = world.mounts.mount(world.workdir / "films", *disk)
+    world.cli("project", "create", "films", "--directory", place, "--consumers-remove")
+    delivered(world, place)
+    collect(place)
+    assert world.server.stop() == 0
+    if kind == "tmpfs":
+        world.mounts.unmount(place)
+        world.mounts.mount(place, *disk)
+    else:
+        world.mounts.renumber(place, *disk)
+    world.server.start()
+    delivered(world, place)
+
+    for moved in False, True:
+        collect(place)
+        restore(world)
+        if moved:
+            world.mounts.unmount(place)
+            world.mounts.mount(place, *new_disk("new"))
+        world.server.start()
+        world.cli("sinks", "resume")
+        delivered(world, place)
+
+
+def test_a_directory_may_be_copied_to_another_disk_with_the_data(mounts, make_server, workdir):  # noqa: F811
+    machine = mounts.mount(workdir / "machine", mounts.image("old"))
+    server = make_server(name="machine/data")
+    server.cli("backup", machine / "backup", check=0)
+    server.stop()
+    subprocess.run(["cp", "-a", server.data, workdir / "copy"], check=True)
+    mounts.unmount(machine)
+    mounts.mount(machine, mounts.image("new"))
+    subprocess.run(["cp", "-a", workdir / "copy", server.data], check=True)
+    server.cli("backup", machine / "backup", check=0)
