@@ -111,13 +111,15 @@ static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err
     return r;
 }
 
-/* Whether a server works on the directory; else its lock is held, shared, so that none begins. */
-static int find_server(struct backup *b, struct err *e)
+int backup_find_server(struct backup *b, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
     int r = backup_join(path, b->data, "lock", e);
     if (r != 0) {
         return r;
+    }
+    if (b->data_fd >= 0) {
+        (void)os_close(b->data_fd);
     }
     b->data_fd = os_open(path, O_RDWR, 0);
     if (b->data_fd == -EROFS || b->data_fd == -EACCES) {
@@ -197,13 +199,12 @@ int backup_journal(struct backup *b, struct err *e)
 {
     struct journal_cut cut;
     uint64_t deadline_ns = os_clock_mono_ns() + b->target.retry_s * NS_PER_S;
-    int r = find_server(b, e);
+    int r = backup_find_server(b, e);
     r = r != 0 ? r : cut_open(b->data, b->live ? ask_frontier : NULL, b, &cut, e);
     /* A server holds the lock before it listens, and after it has stopped listening. */
     while (r == ERR_CONNECT && os_clock_mono_ns() < deadline_ns) {
         pause_ms(SERVER_PAUSE_MS);
-        (void)os_close(b->data_fd);
-        r = find_server(b, e);
+        r = backup_find_server(b, e);
         r = r != 0 ? r : cut_open(b->data, b->live ? ask_frontier : NULL, b, &cut, e);
     }
     if (r == 0) {
@@ -317,12 +318,10 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     progress_start_silent(&b->progress, "backup", 0, 0);
     disk_reserve_attach(data, 0); /* until a running server reports its own */
     int r = restore_check(data, e);
-    if (r == 0) {
-        r = backup_begin(b, dir, e);
-    }
-    if (r == 0) {
-        r = backup_journal(b, e);
-    }
+    r = r != 0 ? r : backup_begin(b, dir, e);
+    r = r != 0 ? r : backup_remove_surplus(b, e);
+    r = r != 0 ? r : backup_make_tree(b, e);
+    r = r != 0 ? r : backup_journal(b, e);
     if (r == 0 && options->staging) {
         history_continues = backup_extend_position(b);
         b->overwrites = backup_source_continues(b, history_continues);
@@ -359,8 +358,13 @@ int backup_run(struct backup *b, const char *data, const char *dir,
                        version_number(), version_revision());
         r = backup_commit(b, e);
     }
-    if (r != 0) {
+    if (r == 0) {
+        backup_remove_mark(b);
+    } else {
         backup_give_up(b);
+    }
+    if (r == ERR_NO_SPACE) {
+        backup_explain_space(b, e);
     }
     progress_end();
     return r;

@@ -20,6 +20,7 @@
 
 #define BACKUP_ROOT_MAX 4096
 #define BACKUP_FULL_MAX (BACKUP_ROOT_MAX + BACKUP_PATH_MAX + 64)
+#define BACKUP_KEEP     7 /* backups that a directory retains, until --keep says otherwise */
 #define BACKUP_LOCK     "lock"
 #define BACKUP_HEAD_KEY "head.key"
 #define RESTORE_MARKER  "restoring" /* in a data directory: a restore that has not ended */
@@ -67,15 +68,17 @@ struct backup {
     struct buf directories; /* of the tree: paths with their NULs, to be synced */
     char *piece;            /* a mebibyte */
     struct progress progress;
-    bool overwrites; /* it takes over the databases of the previous staging copy */
-    bool refused;    /* by the lineage check */
-    bool made_dir;   /* `dir` did not exist */
-    bool named;      /* the list may name the new tree: it stays, whatever fails */
-    uint64_t moved;  /* bytes, for progress */
+    bool overwrites;     /* it takes over the databases of the previous staging copy */
+    bool refused;        /* by the lineage check */
+    bool data_disk_full; /* the space that is lacking is not the backup directory's */
+    bool made_dir;       /* `dir` did not exist */
+    bool named;          /* the list may name the new tree: it stays, whatever fails */
+    uint64_t moved;      /* bytes, for progress */
     uint64_t copied_files, copied_bytes, kept_files, kept_bytes;
     struct file_violations violations;
     bool engine_expected;    /* the server runs an engine, which may still be starting */
     struct err engine_error; /* why the engine's data was left out */
+    struct err surplus_kept; /* why a lower `keep` has removed nothing yet */
 };
 
 /* Makes a backup of data in dir. 0: it is committed, and *b says what is in it; backup_free it in
@@ -142,6 +145,9 @@ int backup_exists(const char *root, const char *path, struct err *e) MUST_CHECK;
 int backup_check_space(const struct backup *b, uint64_t bytes, struct err *e) MUST_CHECK;
 void backup_moved(struct backup *b, uint64_t bytes);
 
+/* Sets `live`, or holds the data directory's lock so that no server starts. */
+int backup_find_server(struct backup *b, struct err *e) MUST_CHECK;
+
 /* ---- the stores, in the order of backup.c ---- */
 int backup_journal(struct backup *b, struct err *e) MUST_CHECK;
 int backup_database(struct backup *b, const char *name, struct err *e) MUST_CHECK;
@@ -188,15 +194,21 @@ void backup_add_violation(struct file_violations *found, const char *text);
 /* Fills the position of the new copy. False if its history cannot be shown to continue the previous
  * one; backup_prove then finds the reason. */
 bool backup_extend_position(struct backup *b);
+/* Whether the data directory's history has the previous backup's last event, at the same offset. */
+bool backup_history_reaches_last(const struct backup *b);
 /* Compares only sizes, so the padding of a running server's tail can hide a small loss. */
 bool backup_history_is_shorter(const char *data, const char *tree);
 
 /* ---- backup_lineage.c ---- */
 /* ERR_REFUSED if the new tree has lost something that the previous backup holds. */
 int backup_check_lineage(struct backup *b, bool history_continues, struct err *e) MUST_CHECK;
-/* The same check of the data directory itself, before a staging copy is overwritten. It is also
+/* The same check of the data directory itself, before anything is copied. */
+int backup_check_source(struct backup *b, struct err *e) MUST_CHECK;
+/* The same, before a staging copy is overwritten. It is also
  * false in doubt, and if that copy has no record. The finished copy is checked in either case. */
 bool backup_source_continues(struct backup *b, bool history_continues);
+/* After the commit: ends a refusal that --replace has overruled. */
+void backup_remove_mark(const struct backup *b);
 /* Writes the record of a new staging copy. A database that has no schema yet gets none. */
 int backup_save_lineage(const struct backup *b, struct err *e) MUST_CHECK;
 /* Whether a run was refused since the staging copy in `dir` was made, or `data` fails the check
@@ -241,10 +253,17 @@ bool backup_precedes_loss(const struct backup_about *older, const struct backup_
 /* Removes the backups that `latest` does not retain, and the trees of interrupted runs. */
 int backup_prune(const char *dir, const struct backup_about *latest, struct err *e) MUST_CHECK;
 
+/* ---- backup_surplus.c ---- */
+/* If `keep` was lowered, removes the backups beyond it, unless the source has lost data. */
+int backup_remove_surplus(struct backup *b, struct err *e) MUST_CHECK;
+/* Adds to ERR_NO_SPACE in *e how removing older backups would make room. */
+void backup_explain_space(const struct backup *b, struct err *e);
+
 /* ---- backup_dir.c: the place ---- */
-/* Makes or checks dir, takes its lock, reads the last backup, removes what an interrupted run left,
- * makes the new tree and begins its list. */
+/* Makes or checks dir, takes its lock, reads the last backup, removes what an interrupted run left. */
 int backup_begin(struct backup *b, const char *dir, struct err *e) MUST_CHECK;
+/* Makes the new tree and begins its list. */
+int backup_make_tree(struct backup *b, struct err *e) MUST_CHECK;
 /* After the commit: records in the data directory which disk the backup is on. */
 void backup_remember_disk(const struct backup *b);
 /* Syncs everything, and then commits the list; expired backups go. */
@@ -269,6 +288,7 @@ struct restore_result {
     struct restore_summary summary; /* the caller frees it, also after a failure */
     int64_t files_to_check;         /* at directory destinations */
     struct err unreviewed; /* why some of its decisions may not have been carried forward */
+    bool inherits_review;  /* it is a backup of an incomplete restore that nobody had reviewed */
     bool carries_nothing;  /* by design: it is a cluster's node, or they are another database's */
 };
 /* Makes `data` of a backup (number 0: the latest), paused. ERR_USAGE: data exists, or lies in the

@@ -24,6 +24,7 @@
 #include "files/package/package_load.h"
 #include "files/package/proof.h"
 #include "files/upload/upload.h"
+#include "os/identity.h"
 #include "os/os.h"
 
 #define LOOKS_MAX 10
@@ -87,11 +88,24 @@ static bool id_of(const char *name, const char *tail, char id[UPLOAD_ID_LEN + 1]
 
 /* ---- packages ---- */
 
+static void leave_out(struct walk *w, const char *kind, const char *id, const char *why)
+{
+    char text[sizeof w->e->text + NAME_MAX_];
+    (void)snprintf(text, sizeof text, "%s %.64s: %s", kind, id, why);
+    backup_add_violation(&w->b->violations, text);
+}
+
 static int take_sidecar(struct walk *w, struct slice package, const char *tail)
 {
     char path[NAME_MAX_ + 64];
     (void)snprintf(path, sizeof path, "%s/%.*s%s", w->folder, (int)package.len, package.ptr, tail);
     int r = backup_take(w->b, path, BACKUP_SMALL, BACKUP_ALL, w->e);
+    char full[BACKUP_FULL_MAX];
+    if (r == ERR_REFUSED && backup_join(full, w->b->data, path, NULL) == 0 && os_is_link(full)) {
+        char why[sizeof path + 64];
+        (void)snprintf(why, sizeof why, "%s is a symbolic link; put the file itself there", path);
+        leave_out(w, "record", path + strlen(w->folder) + 1, why);
+    }
     return r == ERR_REFUSED || r == ERR_NOT_FOUND ? 0 : r;
 }
 
@@ -118,13 +132,6 @@ static int take_bytes(struct walk *w, const char *path)
     }
     backup_drop(w->b, path);
     return named == 1 ? r : named;
-}
-
-static void leave_out(struct walk *w, const char *kind, const char *id, const char *why)
-{
-    char text[sizeof w->e->text + NAME_MAX_];
-    (void)snprintf(text, sizeof text, "%s %.64s: %s", kind, id, why);
-    backup_add_violation(&w->b->violations, text);
 }
 
 /* Later runs keep a copy by its name and size, so damaged bytes must never get in. */

@@ -56,6 +56,7 @@ int backup_cold_snapshot(struct backup *b, struct net *engine, struct cold_snaps
     r = disk_reserve_check(b->data, strtoull(response + UUID_TEXT_LEN, NULL, 10),
                            "the backup's temporary copy of all events", e);
     if (r != 0) {
+        b->data_disk_full = true;
         return r;
     }
     (void)snprintf(out->table, sizeof out->table, "engine/data/store/%.3s/%.36s", response,

@@ -244,7 +244,7 @@ static int explain_damaged_list(const struct backup *b, struct err *e)
                    b->dir);
 }
 
-static int make_tree(struct backup *b, struct err *e)
+int backup_make_tree(struct backup *b, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
     (void)snprintf(b->about.tree, sizeof b->about.tree, "tree-%06llu",
@@ -275,12 +275,15 @@ int backup_begin(struct backup *b, const char *dir, struct err *e)
     }
     b->about.number = b->last.number + 1;
     b->about.keep = b->options.keep != 0 ? b->options.keep : b->last.keep;
+    if (b->about.keep == 0 && !b->options.staging) {
+        b->about.keep = BACKUP_KEEP;
+    }
     if (!b->options.staging && b->last.replaced_ms + REPLACED_KEEP_MS > os_clock_real_ms()) {
         b->about.replaced_ms = b->last.replaced_ms;
         b->about.replaced_first = b->last.replaced_first;
         b->about.replaced_last = b->last.replaced_last;
     }
-    return r == 0 ? make_tree(b, e) : r;
+    return r;
 }
 
 /* ---- the commit ---- */

@@ -12,13 +12,15 @@
  * The engine may not answer, because its library is missing, or it starts late: then nothing keeps
  * it from beginning in the middle of a copy, and its data is left out, which the command says. A
  * backup without it never takes the place of one with it: delivered events would be nowhere else.
- * Links and sockets are not copied; ClickHouse makes its own anew. An engine outlives a killed
+ * Links and sockets are not copied; ClickHouse makes its own anew. Any other link hides data, so
+ * the engine is then left out too. An engine outlives a killed
  * server for a few seconds: while it answers it is asked as well.
  *
  * Power failure, kill -9: a frozen copy stays below shadow/, and holds disk space as its parts are
  * merged away; the next backup unfreezes it first. One backup at a time does this (a lock on the
  * directory itself, so that nothing is made for it). Answers: all errors. */
 #include <errno.h>
+#include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -29,6 +31,7 @@
 #include "events/schema/persons_schema.h"
 #include "net/net.h"
 #include "os/file.h"
+#include "os/identity.h"
 #include "os/os.h"
 #include "term/pause.h"
 
@@ -207,6 +210,53 @@ static int copy_frozen(struct backup *b, struct err *e)
     return copy_folder(&parts);
 }
 
+/* ---- links ---- */
+
+struct link_search {
+    struct backup *b;
+    const char *folder; /* below the data directory */
+    unsigned depth;
+};
+
+static bool find_link(struct backup *b, const char *path, unsigned depth);
+
+/* ClickHouse links the names of databases and tables to their folders in store/. */
+static bool needs_no_search(const char *path)
+{
+    return fnmatch(ENGINE_DATA "/data/*/*", path, FNM_PATHNAME) == 0 ||
+           (fnmatch(ENGINE_DATA "/metadata/*", path, FNM_PATHNAME) == 0 &&
+            fnmatch("*.sql", path, 0) != 0) ||
+           strcmp(path, ENGINE_DATA "/shadow") == 0 || strcmp(path, ENGINE_DATA "/tmp") == 0 ||
+           strcmp(path, ENGINE_DATA "/disks/cold") == 0;
+}
+
+static int search_name(void *ctx, const char *name)
+{
+    const struct link_search *s = ctx;
+    char path[BACKUP_PATH_MAX];
+    int n = snprintf(path, sizeof path, "%s/%s", s->folder, name);
+
+    return n > 0 && (size_t)n < sizeof path && !needs_no_search(path) &&
+           find_link(s->b, path, s->depth + 1);
+}
+
+/* True with the reason in b->engine_error. What cannot be read is left for the copy to report. */
+static bool find_link(struct backup *b, const char *path, unsigned depth)
+{
+    char full[BACKUP_FULL_MAX];
+    struct link_search below = {.b = b, .folder = path, .depth = depth};
+
+    if (depth > DEPTH_MAX || backup_join(full, b->data, path, NULL) != 0) {
+        return false;
+    }
+    if (os_is_link(full)) {
+        (void)err_set(&b->engine_error, ERR_UNSUPPORTED,
+                      "%.120s is a symbolic link; replace it with a bind mount", path);
+        return true;
+    }
+    return os_list(full, search_name, &below) > 0;
+}
+
 /* ---- a running engine ---- */
 
 int backup_ask_engine(struct net *n, const char *sql, unsigned timeout_ms, char *out, struct err *e)
@@ -351,17 +401,23 @@ static int keep_last(const struct backup *b, const char *word, struct err *e)
     }
     return err_set(
         e, ERR_REFUSED,
-        "the engine's data cannot be copied (%.120s); the last backup includes it and is "
-        "unchanged. Retry when the engine is running or the server is stopped, or use another DIR",
-        b->engine_error.text);
+        "the engine's data cannot be copied (%.130s); the last backup includes it and is "
+        "unchanged%s",
+        b->engine_error.text,
+        b->engine_error.code == ERR_UNSUPPORTED
+            ? ""
+            : ". Retry when the engine is running or the server is stopped, or use another DIR");
 }
 
 int backup_engine(struct backup *b, struct err *e)
 {
     const char *word = "copied";
     int fd = -1;
-    int r = find_folder(b, ENGINE_DATA, e);
-    if (r == 0) {
+    bool linked = find_link(b, ENGINE_DATA, 0);
+    int r = linked ? 0 : find_folder(b, ENGINE_DATA, e);
+    if (linked) {
+        word = "left_out";
+    } else if (r == 0) {
         word = "absent";
     } else if (r == 1) {
         r = backup_lock_engine(b->data, b->target.retry_s, &fd, e);

@@ -15,6 +15,7 @@ struct extension {
     struct backup_about *about; /* starts at the previous position */
     uint64_t known_bytes;       /* of the previous backup's history */
     uint64_t bytes;             /* of the files visited so far */
+    bool only_known;            /* later events are not read */
 };
 
 typedef int visit_fn(struct extension *x, const char *path, uint64_t bytes, struct err *e);
@@ -109,7 +110,7 @@ static int extend(struct extension *x, const char *path, uint64_t bytes, struct 
     struct scan s;
 
     x->bytes += bytes;
-    if (known > bytes || bytes == 0) {
+    if (known > bytes || bytes == 0 || (known == 0 && x->only_known)) {
         return 0;
     }
     int r = bytes_file_open(path, 0, &file, e);
@@ -119,7 +120,7 @@ static int extend(struct extension *x, const char *path, uint64_t bytes, struct 
     scan_start_file(&s, file, bytes, known > 0 || about->empty ? NULL : &about->last_id,
                     about->head);
     r = known > 0 ? skip_known(&s, known, &about->last_id, e) : 0;
-    r = r != 0 ? r : verify_new(&s, about, e);
+    r = r != 0 || x->only_known ? r : verify_new(&s, about, e);
     scan_stop(&s);
     bytes_file_close(file);
     return r;
@@ -136,6 +137,16 @@ bool backup_extend_position(struct backup *b)
     memcpy(b->about.head, b->last.head, SHA256_LEN);
     return b->last.number != 0 && visit_history(b->old_tree, measure, &x, &ignored) == 0 &&
            visit_history(b->tree, extend, &x, &ignored) == 0 && x.bytes >= x.known_bytes;
+}
+
+bool backup_history_reaches_last(const struct backup *b)
+{
+    struct backup_about last = b->last;
+    struct extension x = {.about = &last, .only_known = true};
+    struct err ignored;
+
+    return visit_history(b->old_tree, measure, &x, &ignored) == 0 &&
+           visit_history(b->data, extend, &x, &ignored) == 0 && x.bytes >= x.known_bytes;
 }
 
 bool backup_history_is_shorter(const char *data, const char *tree)

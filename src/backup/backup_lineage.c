@@ -5,10 +5,15 @@
  * that normal operation never removes are checked. The signing key serves as the instance id: every
  * instance creates its own, and every backup includes it.
  *
+ * New events, keys and projects would make up a count that is too low. So that refusal leaves a
+ * mark, which lasts until --replace. It is in the data directory and in no backup, so a restored
+ * directory is free of it.
+ *
  * A staging copy gives its databases to the next one, which overwrites them. So its tree has a
  * record of what this check needs of tallyman.sqlite. The record is written after the check has
  * passed, is committed with its tree, and never changes. The list does not name it. */
 #include <fnmatch.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "backup/backup.h"
@@ -17,12 +22,15 @@
 #include "files/ledger/ledger.h"
 #include "files/package/given_up.h"
 #include "os/file.h"
+#include "os/owner.h"
 #include "store/restore/lineage.h"
 #include "store/store.h"
 #include "term/output.h"
 
 #define RECORD_FILE  "lineage"
 #define REFUSED_FILE "lineage-refused" /* in the tree that a later run did not continue */
+#define MARK_PREFIX  "backup-refused-" /* and the time of the backup that was not continued */
+#define MARK_BYTES   (sizeof MARK_PREFIX + TIMEFMT_MS_LEN)
 
 struct comparison {
     const char *dir, *old_tree;
@@ -32,6 +40,7 @@ struct comparison {
     bool needs_record, skips_receipts;
     bool had_projects;
     bool other_key;
+    bool count_fell;
     bool repaired; /* all lost events were recovered, perhaps into a new table */
 };
 
@@ -80,7 +89,9 @@ static int compare_with_copy(struct comparison *c, const struct backup_entry *en
 static int compare_database(struct comparison *c, const struct backup_entry *entry, struct err *e)
 {
     int r = compare_with_record(c->old_tree, c->newer, &c->had_projects, e);
-    return r == ERR_NOT_FOUND && !c->needs_record ? compare_with_copy(c, entry, e) : r;
+    r = r == ERR_NOT_FOUND && !c->needs_record ? compare_with_copy(c, entry, e) : r;
+    c->count_fell = r == ERR_REFUSED;
+    return r == ERR_CONFLICT ? (e->code = ERR_REFUSED) : r;
 }
 
 /* 1 if the new copy has the file or its archived record, 0 if not, or an error. */
@@ -156,6 +167,22 @@ static int compare_files(struct comparison *c, struct err *e)
     return r;
 }
 
+/* Returns its directory. A staging copy is in the data directory, and takes its mark with it. */
+static const char *name_mark(const struct backup *b, char name[MARK_BYTES])
+{
+    (void)snprintf(name, MARK_BYTES, MARK_PREFIX "%s", b->last.made_at);
+    return b->options.staging ? b->old_tree : b->data;
+}
+
+static void mark_refused(const char *dir, const char *name)
+{
+    struct err e;
+    os_create_files_as_owner_of(dir);
+    if (os_replace_in(dir, name, SLICE(""), &e) != 0) {
+        output_error("backup", "cannot record the refusal: %s", e.text);
+    }
+}
+
 static int compare(struct backup *b, const char *newer, bool history_continues, struct err *e)
 {
     struct comparison c = {.dir = b->dir,
@@ -163,7 +190,9 @@ static int compare(struct backup *b, const char *newer, bool history_continues, 
                            .named = buf_slice(&b->violations.text),
                            .newer = newer,
                            .ledger = {.data = newer},
-                           .needs_record = newer == b->data};
+                           .needs_record = newer == b->data && b->options.staging};
+    char mark[MARK_BYTES];
+    const char *marks = name_mark(b, mark);
     if (!history_continues) {
         return b->about.events < b->last.events
                    ? err_set(e, ERR_REFUSED, "its history has %llu events and the backup has %llu",
@@ -171,7 +200,20 @@ static int compare(struct backup *b, const char *newer, bool history_continues, 
                              (unsigned long long)b->last.events)
                    : err_set(e, ERR_REFUSED, "it has a different history");
     }
-    return compare_files(&c, e);
+    int r = compare_files(&c, e);
+    if (c.count_fell && !b->options.replace) {
+        mark_refused(marks, mark);
+    }
+    return r == 0 && !os_is_missing(marks, mark)
+               ? err_set(e, ERR_REFUSED, "an earlier run found that " STORE_FILE " had lost data")
+               : r;
+}
+
+int backup_check_source(struct backup *b, struct err *e)
+{
+    return backup_history_reaches_last(b)
+               ? compare(b, b->data, true, e)
+               : err_set(e, ERR_REFUSED, "the history does not continue the latest backup");
 }
 
 bool backup_source_continues(struct backup *b, bool history_continues)
@@ -179,11 +221,12 @@ bool backup_source_continues(struct backup *b, bool history_continues)
     return compare(b, b->data, history_continues, &(struct err){0}) == 0;
 }
 
-static void mark_refused(const char *tree)
+void backup_remove_mark(const struct backup *b)
 {
-    struct err e;
-    if (os_replace_in(tree, REFUSED_FILE, SLICE(""), &e) != 0) {
-        output_error("backup", "cannot record the refusal: %s", e.text);
+    char mark[MARK_BYTES];
+    const char *marks = name_mark(b, mark);
+    if (b->last.number != 0 && !os_is_missing(marks, mark)) {
+        (void)!os_remove_in(marks, mark, &(struct err){0}); /* it names no latest backup now */
     }
 }
 
@@ -200,7 +243,7 @@ int backup_check_lineage(struct backup *b, bool history_continues, struct err *e
         struct err why = *e;
         b->refused = true;
         if (b->options.staging) {
-            mark_refused(b->old_tree);
+            mark_refused(b->old_tree, REFUSED_FILE);
         }
         return err_set(e, r,
                        "the data directory does not continue backup %llu of %s: %.110s. The backup "

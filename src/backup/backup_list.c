@@ -118,7 +118,7 @@ static void put_about(struct buf *b, const struct backup_about *a)
     if (a->started_ms != 0) {
         jw_uint(b, "started_ms", a->started_ms);
     }
-    if (a->keep > 1) {
+    if (a->keep > 0) {
         jw_uint(b, "keep", a->keep);
     }
     if (a->file_violations > 0) {

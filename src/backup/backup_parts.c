@@ -33,7 +33,8 @@ int backup_add_remedy(int r, const struct err *lost, struct err *e)
 static int has_left_engine(const struct backup *b, struct err *e)
 {
     struct part table;
-    int r = parts_find_table(b->tree, EVENTS_DATABASE, EVENTS_TABLE, &table, e);
+    const char *newest = b->tree[0] != '\0' ? b->tree : b->data;
+    int r = parts_find_table(newest, EVENTS_DATABASE, EVENTS_TABLE, &table, e);
 
     if (r != 0) {
         return r;

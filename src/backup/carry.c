@@ -2,6 +2,7 @@
  * a scratch directory and checked against its list. Either can be unreadable without the other. */
 #include "backup/carry.h"
 
+#include <errno.h>
 #include <fnmatch.h>
 #include <stdio.h>
 #include <sys/param.h>
@@ -19,6 +20,8 @@
 #include "store/verify/verify.h"
 
 #define SCRATCH_DIR "newest-backup"
+#define BY_DESIGN \
+    "nothing was carried forward: " /* begins UNREVIEWED_FILE after a restore that was complete */
 
 struct carry {
     const char *data;
@@ -273,9 +276,19 @@ static int mark_unreviewed(const struct carry *c, struct err *e)
 {
     char text[sizeof e->text + 100];
 
-    (void)snprintf(text, sizeof text, "the restored backup is of %s; the newest one: %s\n",
-                   c->out->about.made_at, c->out->unreviewed.text);
+    (void)snprintf(text, sizeof text, "%sthe restored backup is of %s; the newest one: %s\n",
+                   c->out->carries_nothing ? BY_DESIGN : "", c->out->about.made_at,
+                   c->out->unreviewed.text);
     return os_replace_in(c->data, UNREVIEWED_FILE, slice_cstr(text), e);
+}
+
+/* Whether the backup was made after an incomplete restore, and before its review. */
+static bool inherits_review(const char *data)
+{
+    char start[sizeof BY_DESIGN] = "";
+
+    return os_read_in(data, UNREVIEWED_FILE, start, sizeof start - 1) != -ENOENT &&
+           strcmp(start, BY_DESIGN) != 0;
 }
 
 static void ignore_violation(void *ctx, const char *text)
@@ -301,6 +314,7 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
 
     out->unreviewed = newest->error;
     out->carries_nothing = !os_is_missing(data, MEMBERSHIP_FILE);
+    out->inherits_review = !out->carries_nothing && inherits_review(data);
     if (r == 0 && newest->number != 0 && read_newest(&c, &why) != 0) {
         out->unreviewed = why;
     }
@@ -323,7 +337,9 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
     }
     r = r != 0 || c.erased.len == 0 ? r : erase_payloads(&c, e);
     r = r != 0 ? r : mark_deleted_files(&c, e);
-    r = r != 0 || out->unreviewed.code == 0 ? r : mark_unreviewed(&c, e);
+    if (r == 0 && out->unreviewed.code != 0 && !out->inherits_review) { /* the older mark stays */
+        r = mark_unreviewed(&c, e);
+    }
     buf_free(&c.erased);
     buf_free(&c.deleted_files);
     if (r == 0) {

@@ -49,7 +49,7 @@ static void print_json(const struct backup *k)
     jw_uint(&b, "frontier_event_count", a->events);
     jw_text(&b, "chain_head", slice_of(hex, sizeof hex));
     buf_put_char(&b, '}');
-    jw_uint(&b, "keep", a->keep > 1 ? a->keep : 1);
+    jw_uint(&b, "keep", a->keep);
     jw_uint(&b, "files", a->files);
     jw_uint(&b, "bytes", a->bytes);
     jw_uint(&b, "copied_files", k->copied_files);
@@ -199,9 +199,10 @@ int verb_backup(int argc, char **argv)
         OPTION_TEXT("token-file", &q.server.token_file, "FILE",
                     "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"),
         OPTION_U64("keep", &q.local.keep, "N", 1, 10000,
-                   "retain the latest N backups; DIR remembers the number (at first 1)"),
-        OPTION_SWITCH("replace", &q.local.replace,
-                      "back up even if the data directory does not continue the latest backup"),
+                   "retain the latest N backups; DIR remembers the number (at first 7)"),
+        OPTION_SWITCH(
+            "replace", &q.local.replace,
+            "back up even if data was lost since the latest backup, or DIR has a new disk"),
         OPTION_SECONDS("retry", &q.server.retry_s, "SECONDS", 0, 86400,
                        "wait this long for the server, its engine and the bucket (default 30)"),
         OFFSITE_OPTIONS(q.offsite.target),
@@ -222,7 +223,8 @@ int verb_backup(int argc, char **argv)
         .about = "Copies a data directory to DIR or a bucket and verifies it. The server may be "
                  "running.\n"
                  "Later runs skip unchanged files. They refuse a data directory that belongs to\n"
-                 "another instance or has lost data that the latest backup holds.\n"
+                 "another instance or has lost data that the latest backup holds, and a DIR whose\n"
+                 "disk is not mounted.\n"
                  "Exit code 3: the copy or the latest backup is damaged.\n"
                  "Exit code 4: the backup is incomplete: it leaves out damaged files or the "
                  "engine's data.\n",

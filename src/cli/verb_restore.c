@@ -25,7 +25,8 @@ static bool lacks_engine(const struct restore_result *t)
 
 static bool is_incomplete(const struct restore_result *t)
 {
-    return lacks_decisions(t) || lacks_engine(t) || t->about.file_violations > 0;
+    return lacks_decisions(t) || t->inherits_review || lacks_engine(t) ||
+           t->about.file_violations > 0;
 }
 
 static void print_json(const struct restore_result *t, const char *data, bool verified)
@@ -141,6 +142,13 @@ static void report_incomplete(const struct restore_result *t, const char *data)
         output_error(VERB, "incomplete: this backup lacks files that were damaged or missing; "
                            "`tallyman verify` names them, and another backup may have them");
     }
+    if (t->inherits_review) {
+        output_error(VERB,
+                     "incomplete: this backup was made after an incomplete restore, so revoked "
+                     "keys may work and erased data may be back. Repeat the decisions since the "
+                     "time in %s/" UNREVIEWED_FILE ", then run `tallyman sinks resume --reviewed`",
+                     data);
+    }
     if (!lacks_decisions(t)) {
         return;
     }
@@ -234,7 +242,7 @@ int verb_restore(int argc, char **argv)
             "Exits with 3 if a file of the backup is missing or was modified.\n"
             "Exits with 4 if DIR is usable but incomplete: the backup left out damaged files or\n"
             "the engine's data, or later erasures, deletions and revocations could not be\n"
-            "carried forward.\n",
+            "carried forward, by this restore or by an unreviewed one before the backup.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};

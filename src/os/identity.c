@@ -33,6 +33,13 @@ int os_origin_of(const char *path, struct os_origin *out)
     return r;
 }
 
+bool os_is_link(const char *path)
+{
+    struct stat st;
+
+    return lstat(path, &st) == 0 && S_ISLNK(st.st_mode);
+}
+
 static uint64_t device_of(const struct statx *st)
 {
     return makedev(st->stx_dev_major, st->stx_dev_minor);

@@ -16,6 +16,8 @@ struct os_origin {
 /* Returns 0 or -errno. */
 int os_origin_of(const char *path, struct os_origin *out) MUST_CHECK;
 
+bool os_is_link(const char *path); /* a symbolic one */
+
 /* Identifies a file for as long as it is open. */
 struct os_file_id {
     bool known;

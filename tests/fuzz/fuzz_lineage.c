@@ -84,6 +84,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     check_file(slice_of(data, size));
     int r = store_check_lineage(slice_of(data, size), database, &used, &(struct err){0});
     bool whole_rows = size > 0 && size % (3 * sizeof(int64_t)) == 0;
-    ensure(whole_rows ? r == 0 || r == ERR_REFUSED : r == ERR_CORRUPT);
+    ensure(whole_rows ? r == 0 || r == ERR_REFUSED || r == ERR_CONFLICT : r == ERR_CORRUPT);
     return 0;
 }

@@ -84,7 +84,7 @@ static int compare_projects(struct slice rows, struct sqlite3 *newer, struct err
     }
     if (r == 1) {
         bool other = sqlite3_column_int(conflict, 0) != 0;
-        r = err_set(e, ERR_REFUSED, STORE_FILE " %s",
+        r = err_set(e, other ? ERR_CONFLICT : ERR_REFUSED, STORE_FILE " %s",
                     other ? "has different projects" : "lacks captured events");
     }
     (void)sqlite3_finalize(conflict);

@@ -111,14 +111,17 @@ def test_a_refusal_leaves_the_copy_and_its_record_unchanged(site):
     site.server.stop()
     site.remote.backup(site.data)
     before = {name: site.copy(name).read_bytes() for name in (STORE, DELIVERY, "lineage")}
-    for name, content, reason in [(STORE, older, "lacks captured events"),
-                                  ("journal/tail.ndjson", b"", "its history has 0 events"),
-                                  ("head.key", b"0" * 64, "head.key is missing or different")]:
+    for name, content, reason in [("journal/tail.ndjson", b"", "its history has 0 events"),
+                                  ("head.key", b"0" * 64, "head.key is missing or different"),
+                                  (STORE, older, "lacks captured events")]:
         original = (site.data / name).read_bytes()
         (site.data / name).write_bytes(content)
         site.assert_refused_twice(reason)
         assert before == {name: site.copy(name).read_bytes() for name in before}
         (site.data / name).write_bytes(original)
+    site.assert_refused_twice("an earlier run")  # new events could have made up the count as well
+    assert before == {name: site.copy(name).read_bytes() for name in before}
+    site.remote.backup(site.data, "--replace")
     site.assert_backs_up()
 
 

@@ -35,3 +35,9 @@ def test_a_revocation_is_either_carried_forward_or_reported(server, make_server,
         assert "tallyman.sqlite" in done.stderr and "may work again" in done.stderr
         assert "sinks resume --reviewed" in done.stderr and "repeat this command" not in done.stderr
     assert ("restore_unreviewed", "") in problems(make_server(name="checked"))
+
+    for number, code in enumerate([4, 0]):  # before and after the review
+        run("backup", workdir / "again", "--data", workdir / "plain")
+        done = run("restore", workdir / "again", "--data", workdir / f"second-{number}", "--verify", code=code)
+        assert ("after an incomplete restore" in done.stderr, ", verified" in done.stdout) == (code == 4, code == 0)
+        run("sinks", "resume", "--reviewed", "--data", workdir / "plain")

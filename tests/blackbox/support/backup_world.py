@@ -31,9 +31,11 @@ def restore(place, data, *args, code=0):
 
 
 def tree(place):
-    """The committed one, which must be the only one."""
+    """The latest one. The directory must hold only the retained backups."""
     listed = json.loads((place / "backup.json").read_text())
-    assert sorted(p.name for p in place.iterdir()) == ["backup.json", "lock", listed["tree"]]
+    older = range(max(1, listed["number"] - listed.get("keep", 1) + 1), listed["number"])
+    retained = [name for n in older for name in (f"backup-{n:06}.json", f"tree-{n:06}")]
+    assert sorted(p.name for p in place.iterdir()) == sorted(["backup.json", "lock", listed["tree"], *retained])
     return place / listed["tree"]
 
 

@@ -1,0 +1,153 @@
+"""A directory keeps seven backups, a lower --keep makes room safely, and a refusal stands."""
+import json
+import os
+import shutil
+
+import pytest
+from artifact_world import ENV
+from backup_kit import append, run, upload
+from backup_world import flip
+from file_systems import mounts  # noqa: F401
+from mutation_client import Client
+
+no_engine = pytest.mark.no_engine
+
+
+@pytest.fixture
+def place(workdir):
+    return workdir / "backups"
+
+
+def numbers(place):
+    return sorted(int(tree.name[5:]) for tree in place.glob("tree-*"))
+
+
+def fill(disk):
+    with open(disk / "filler", "ab", buffering=0) as file:
+        for size in 1 << 20, 1 << 10:
+            with pytest.raises(OSError):
+                while True:
+                    file.write(bytes(size))
+
+
+@no_engine
+def test_seven_are_kept_unless_the_directory_was_told_otherwise(server, place):
+    for _ in range(9):
+        report = json.loads(server.cli("backup", place, "--json", check=0).stdout)
+    assert (report["keep"], numbers(place)) == (7, [3, 4, 5, 6, 7, 8, 9])
+    server.cli("backup", place, "--keep", "1", check=0)
+    server.cli("backup", place, check=0)
+    assert numbers(place) == [11]
+
+
+@no_engine
+def test_a_refusal_stands_after_new_events_have_made_up_the_count(server, place, workdir):
+    client = Client(server)
+    server.stop()
+    older = (server.data / "tallyman.sqlite").read_bytes()
+    server.start()
+    client.capture()
+    server.stop()
+    server.cli("backup", place, check=0)
+    (server.data / "tallyman.sqlite").write_bytes(older)
+    server.start()
+    assert "lacks captured events" in server.cli("backup", place, check=1).stderr
+    client.capture_all([{"event": "e"}] * 3)
+    for _ in range(2):
+        message = server.cli("backup", place, check=1).stderr
+        assert "an earlier run" in message and "--replace" in message and numbers(place) == [1]
+
+    server.cli("backup", workdir / "elsewhere", check=0)
+    shutil.copytree(place, workdir / "same")
+    run("restore", place, "--data", workdir / "restored")
+    run("backup", workdir / "same", "--data", workdir / "restored")
+    server.cli("backup", place, "--replace", check=0)
+    server.cli("backup", place, check=0)
+    assert numbers(place) == [1, 2, 3] and not any(server.data.glob("backup-refused*"))
+
+
+@pytest.fixture
+def full(mounts, make_server, workdir):  # noqa: F811
+    """A server, its database as it was before the last event, and four backups on a disk without a free block."""
+    disk = mounts.mount(workdir / "disk", mounts.image("disk", mib=32))
+    server = make_server()
+    client = Client(server)
+    server.stop()
+    older = (server.data / "tallyman.sqlite").read_bytes()
+    server.start()
+    client.capture()
+    for number in range(4):
+        append(server, f"batch{number}", 100_000 if number == 0 else 0)
+        server.cli("backup", disk / "backups", check=0)
+    fill(disk)
+    return server, disk / "backups", older
+
+
+@no_engine
+@pytest.mark.privileged
+def test_a_full_disk_names_the_lower_keep_that_makes_room(full):
+    server, place, _ = full
+    assert "does not fit beside 4: pass --keep 3" in server.cli("backup", place, check=1).stderr
+    assert numbers(place) == [1, 2, 3, 4]
+    server.cli("backup", place, "--keep", "2", check=0)
+    server.cli("backup", place, check=0)
+    assert numbers(place) == [5, 6]
+    run("verify", "--backup", place)
+
+
+@no_engine
+@pytest.mark.privileged
+@pytest.mark.parametrize("lost", ["events", "history"])
+def test_a_lower_keep_removes_nothing_after_a_loss(full, lost):
+    server, place, older = full
+    server.stop()
+    if lost == "events":
+        (server.data / "tallyman.sqlite").write_bytes(older)
+    else:
+        shutil.copy(place / "tree-000001/journal/tail.ndjson", server.data / "journal")
+    server.start()  # the padding now hides that the history is shorter
+    message = server.cli("backup", place, "--keep", "1", check=1).stderr
+    assert "--keep has removed no backup" in message and "--replace" in message and numbers(place) == [1, 2, 3, 4]
+    server.cli("backup", place, "--keep", "1", "--replace", check=0)
+    assert numbers(place) == [4, 5]
+
+
+@no_engine
+@pytest.mark.privileged
+def test_a_lower_keep_spares_the_latest_intact_backup(full):
+    server, place, _ = full
+    for number in 3, 4:
+        flip(place / f"tree-00000{number}/tallyman.sqlite", at=-1)
+    for n in range(5):  # more than two removed backups make room for
+        append(server, f"more{n}", 900_000)
+    server.cli("backup", place, "--keep", "1", check=1)
+    assert numbers(place) == [2, 4]
+    run("verify", "--backup", place, "--number", 2)
+
+
+@pytest.mark.parametrize("linked", ["store", "part", ""])
+def test_a_link_to_the_engines_data_makes_a_backup_incomplete(server, place, workdir, linked):
+    Client(server).capture()
+    server.settle()
+    server.stop()
+    server.cli("backup", workdir / "whole", check=0)
+    data = server.data / "engine/data"
+    path = next(data.glob("store/*/*/20*")) if linked == "part" else data / linked
+    path.rename(workdir / "moved")
+    path.symlink_to(workdir / "moved")
+    cause = f"{path.relative_to(server.data)} is a symbolic link"
+    done = server.cli("backup", place, check=4)
+    assert cause in done.stderr and done.stdout.splitlines()[0].endswith("incomplete")
+    run("restore", place, "--data", workdir / "restored", code=4)
+    assert cause in server.cli("backup", workdir / "whole", check=1).stderr and numbers(workdir / "whole") == [1]
+
+
+@no_engine
+def test_a_linked_delivery_record_makes_a_backup_incomplete(make_server, place, workdir):
+    server = make_server(env=ENV)
+    upload(server, workdir, b"content")
+    server.stop()
+    (server.data / "proofs").mkdir(exist_ok=True)
+    (workdir / "moved").write_text("{}")
+    os.symlink(workdir / "moved", server.data / "proofs" / f"{'a' * 64}.json")
+    assert "is a symbolic link" in server.cli("backup", place, check=4).stderr
