@@ -386,7 +386,7 @@ def test_every_file_and_directory_is_synced_before_the_list_is_renamed(filled, w
     place, trace = workdir / "backup", workdir / "trace"
     backup(filled.server, place, under=wrapper(trace, calls=CALLS + ",fdatasync", text=300))
     calls = parse(trace)
-    *commit, record = (call for call in calls if call.name == "rename")
+    *commit, record = (call for call in calls if call.name == "rename" and "/disks/" not in call.args)
     assert len(commit) == 1 and commit[0].args.count("backup.json") == 2 and "last-local-backup" in record.args
     whole = tree(place)
     check_synced(calls, [*whole.rglob("*"), whole, place, place / "backup.json.tmp"], commit[0])

@@ -68,7 +68,8 @@ def test_another_history_needs_replace(make_server, place):
     assert_refused(new.data, place, "a different history")
     backup(new.data, place, "--replace")
     backup(new.data, place)
-    assert results(place) == {4: "ok", 2: "ok"}  # the last one before --replace stays for a week
+    backup(new.data, place, "--keep", 1)
+    assert results(place) == {5: "ok", 2: "ok"}  # the last one before --replace stays for a week
 
 
 @pytest.mark.no_engine

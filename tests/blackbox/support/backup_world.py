@@ -35,7 +35,8 @@ def tree(place):
     listed = json.loads((place / "backup.json").read_text())
     older = range(max(1, listed["number"] - listed.get("keep", 1) + 1), listed["number"])
     retained = [name for n in older for name in (f"backup-{n:06}.json", f"tree-{n:06}")]
-    assert sorted(p.name for p in place.iterdir()) == sorted(["backup.json", "lock", listed["tree"], *retained])
+    saved = f"backup-{listed['number']:06}.json"  # by a run that failed just before its commit
+    assert {p.name for p in place.iterdir()} - {saved} == {"backup.json", "lock", listed["tree"], *retained}
     return place / listed["tree"]
 
 
