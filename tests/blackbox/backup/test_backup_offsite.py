@@ -521,7 +521,7 @@ def test_the_last_backup_of_each_lost_file_is_retained(make_server, remote, work
     server.cli("sinks", "pause", check=0)
     files, paths = Artifacts(server, workdir), []
     place = [workdir / "backups"] if local else remote.args()
-    command = "backup", *place, "--data", server.data, *(() if local else ("--keep-days", 0))
+    command = "backup", *place, "--data", server.data, *(("--keep", 1) if local else ("--keep-days", 0))
     for n in range(3):
         file = files.new(b"%d" % n)
         assert files.create(file, file.content).status == 201

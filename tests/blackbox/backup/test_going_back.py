@@ -438,7 +438,7 @@ def test_a_directory_keeps_the_last_backup_before_a_replacement(make_server, wor
     server, place = make_server(), workdir / "backup"
     append(server, "a")
     for _ in range(2):
-        server.cli("backup", str(place), "--replace", check=0)  # This replaces nothing.
+        server.cli("backup", str(place), "--replace", "--keep", "1", check=0)  # This replaces nothing.
     empty = make_server(name="empty")
     for flags in ["--replace"], [], []:
         empty.cli("backup", str(place), *flags, check=0)

@@ -23,7 +23,7 @@ def accept(files, count):
 
 
 def backup(server, place, code):
-    result = server.cli("backup", str(place), check=code)
+    result = server.cli("backup", str(place), "--keep", "1", check=code)
     return place / json.loads((place / "backup.json").read_text())["tree"], result.stdout + result.stderr
 
 

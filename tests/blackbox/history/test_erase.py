@@ -189,7 +189,7 @@ def test_backups_during_and_after_an_erasure(server, make_server, workdir):
             if erase.poll() is not None:
                 break
     assert erase.returncode == 0
-    server.cli("backup", str(place), check=0)
+    server.cli("backup", str(place), "--keep", "1", check=0)
     assert holders(place) == []
     assert '"type":"erasure"' in next(place.glob("tree-*/journal/manifest.jsonl")).read_text()
     for name, backup in ("new", place), ("revived", workdir / "old"):

@@ -71,7 +71,7 @@ class Model:
 
     def back_up(self, kind):
         wait_for(self.engine_is_ready)
-        done = self.site.backup(*self.targets[kind])
+        done = self.site.backup(*self.targets[kind], *["--keep", "1"] * (kind == "directory"))
         if done:
             self.backed_up.add(kind)
         return done
