@@ -407,7 +407,7 @@ def test_erased_payloads_and_a_newest_backup_that_cannot_be_read(make_server, mi
     restored.cli("sinks", "resume", check=0)
     assert problems(restored) == {("restore_unreviewed", "")}
     restored.cli("backup", str(workdir / "next"), check=0)
-    run("restore", workdir / "next", "--data", workdir / "again")
+    run("restore", workdir / "next", "--data", workdir / "again", code=4)
     assert (workdir / "again/restore-unreviewed").exists()
     run("sinks", "resume", "--reviewed", "--data", workdir / "again")
     assert not (workdir / "again/restore-unreviewed").exists()

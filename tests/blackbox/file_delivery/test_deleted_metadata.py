@@ -58,7 +58,7 @@ def test_a_deletion_removes_only_its_own_projects_metadata(make_server, workdir)
         server.start()
         wait_for(lambda: not deleted.exists())
         assert server.stop() == 0
-    cli("backup", workdir / "backup")
+    cli("backup", workdir / "backup", "--keep", 1)
     cli("verify")
     assert holders(server.data, b"first@example.org") == holders(workdir / "backup", b"first@example.org") == []
     assert set(server.data.glob("proofs/*.info")) == {other, namesake}
