@@ -16,6 +16,7 @@
 
 struct parser {
     struct command command;
+    char **argv;
     const struct operation *ops[32]; /* of the verb */
     size_t op_count, option_count;
     struct arg_option options[ARGS_OPTIONS_MAX];
@@ -209,7 +210,8 @@ static int print_help(struct parser *p, struct arg_verb verb)
     for (size_t i = 0; i < p->op_count; i++) {
         buf_put_cstr(&about, "  ");
         command_put_synopsis(&about, p->ops[i]);
-        buf_printf(&about, "\n      %s\n", p->ops[i]->summary);
+        buf_printf(&about, "%s\n      %s\n", style_of(p->ops[i])->repeats_operand ? "..." : "",
+                   p->ops[i]->summary);
         verb.more = verb.more != NULL ? verb.more : style_of(p->ops[i])->help;
     }
     buf_put_char(&about, '\0');
@@ -277,8 +279,23 @@ static int assign_options(struct parser *p, uint32_t bit)
     return EXIT_DONE;
 }
 
+/* Operands after an option are no repetitions: they may be the rest of its value, without quotes. */
+static unsigned count_repetitions(char **argv, const struct args *args, unsigned next)
+{
+    unsigned count = 0;
+
+    while (*argv != NULL && *argv != args->operand[next - 1]) {
+        argv++;
+    }
+    while (*argv != NULL && next + count < args->operand_count &&
+           *++argv == args->operand[next + count]) {
+        count++;
+    }
+    return count;
+}
+
 /* Without --project, the first operand is the project; an optional one needs a spare operand. */
-static int assign_operands(struct command *c, const struct args *args)
+static int assign_operands(struct command *c, char **argv, const struct args *args)
 {
     const struct field *project = command_project(c->op);
     char name[COMMAND_NAME_SIZE];
@@ -307,6 +324,11 @@ static int assign_operands(struct command *c, const struct args *args)
             c->values[i] = args->operand[next++];
         }
     }
+    if (c->style->repeats_operand) {
+        c->more_operands = &args->operand[next];
+        c->more_count = count_repetitions(argv, args, next);
+        next += c->more_count;
+    }
     return next == args->operand_count
                ? EXIT_DONE
                : command_report_surplus(c->op, args->operand[0], args->operand[next]);
@@ -332,6 +354,9 @@ static void show_inputs(const struct command *c)
                          c->values[i]);
         }
     }
+    for (unsigned i = 0; i < c->more_count; i++) {
+        output_error(c->target.verb, "and \"%s\"", c->more_operands[i]);
+    }
 }
 
 static bool confirm(const struct command *c)
@@ -354,7 +379,7 @@ static int run(struct parser *p, const struct args *args)
         return command_report_subcommand(c->target.verb,
                                          args->operand_count > 0 ? args->operand[0] : NULL);
     }
-    if (assign_options(p, bit) != EXIT_DONE || assign_operands(c, args) != EXIT_DONE) {
+    if (assign_options(p, bit) != EXIT_DONE || assign_operands(c, p->argv, args) != EXIT_DONE) {
         return EXIT_USAGE;
     }
     if (c->op->effect == EFFECT_DESTRUCTIVE && !c->style->no_confirmation) {
@@ -373,7 +398,8 @@ static int run(struct parser *p, const struct args *args)
 int command_main(int argc, char **argv)
 {
     struct parser p = {
-        .command.target = {argv[0], .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
+        .command.target = {argv[0], .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S},
+        .argv = argv};
     bool subcommand_help =
         argc > 2 && args_ask_for_help(argc, argv) && command_exists(argv[0], argv[1]);
     struct args args;

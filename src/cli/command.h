@@ -22,7 +22,9 @@ struct command {
     struct client_target target;
     struct client_request request;          /* a style may set its sink */
     const char *values[COMMAND_INPUTS_MAX]; /* of the inputs, as typed; NULL if not given */
-    void *row_ctx;                          /* for print_row */
+    const char *const *more_operands;       /* see repeats_operand */
+    unsigned more_count;
+    void *row_ctx;             /* for print_row */
     size_t *widths;            /* of a table that continues over pages; zeroed before its heading */
     const char *tolerated_404; /* command_send takes a 404 with this member for a success */
     bool json;
@@ -39,6 +41,7 @@ struct command_style {
     bool (*print)(struct slice body); /* false if the response is malformed */
     api_row_fn *print_row;            /* of a paged list */
     bool no_retry, no_confirmation;
+    bool repeats_operand;       /* more values may directly follow the last one */
     bool ignores_other_options; /* of the verb's other commands, which are otherwise an error */
 };
 

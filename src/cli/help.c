@@ -101,7 +101,7 @@ static const char *const lines[] = {
     "person merge shop --from \"$OTHER\" --into \"$PERSON\"",
     "person detach shop user-42",
     "person delete shop \"$PERSON\"",
-    "person erase shop user-42 --physical",
+    "person erase shop user-42 user-43",
     "person erasures shop",
     "person erasure shop 3",
     "person build shop",

@@ -55,11 +55,10 @@ static void count_stream(struct erase *x, struct slice name)
 
 static void show_streams(const struct erase *x)
 {
-    if (x->streams[1].events > 0) {
-        output_error(VERB, "warning: this record key is in several streams; --stream selects one");
-    }
+    const char *which = x->streams[1].events > 0 ? "events" : "events to erase";
+
     for (size_t i = 0; i <= STREAMS_SHOWN_MAX && x->streams[i].events > 0; i++) {
-        output_error(VERB, "events to erase in %s: %zu",
+        output_error(VERB, "%s in %s: %zu", which,
                      i < STREAMS_SHOWN_MAX ? x->streams[i].name : "further streams",
                      x->streams[i].events);
     }
@@ -197,6 +196,12 @@ static int run(struct erase *x, const struct args *args)
     }
     if (code == EXIT_DONE) {
         show_streams(x);
+    }
+    if (code == EXIT_DONE && x->streams[1].events > 0) {
+        return fail(EXIT_USAGE, "nothing is erased, because this record key is in several streams; "
+                                "name one with --stream");
+    }
+    if (code == EXIT_DONE) {
         code = x->yes || confirm(count) ? EXIT_DONE : EXIT_USAGE;
     }
     char latest[sizeof x->erasure] = "";
@@ -224,7 +229,7 @@ int verb_erase(int argc, char **argv)
     const struct arg_option options[] = {
         OPTION_TEXT("source", &x.source, "NAME", "with --record-key: the record's source"),
         OPTION_TEXT("stream", &x.stream, "NAME",
-                    "with --record-key: only this stream (default: every stream of the source)"),
+                    "with --record-key: the stream, if several have this key"),
         OPTION_TEXT("record-key", &x.record_key, "KEY", "erase all events of this record"),
         OPTION_SECONDS("wait", &x.wait_s, "SECONDS", 0, 86400,
                        "exit with 1 if it is still pending after this long (default 3600)"),

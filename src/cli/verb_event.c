@@ -1,17 +1,34 @@
-/* tallyman person erase and event erase: request an erasure, and follow it to its report. */
+/* tallyman person erase and event erase: request erasures, and follow them to their reports. */
 #include <stdio.h>
+#include <stdlib.h>
+#include <sys/param.h>
+#include <unistd.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "cli/command.h"
 #include "cli/verbs.h"
 #include "os/os.h"
+#include "os/text_file.h"
 #include "term/pause.h"
 
-#define POLL_MS 100
+#define POLL_MS        100
+#define LIST_BYTES_MAX (16u << 20)
+#define UNHIDDEN_MAX   500 /* half of what the server takes for a project */
 
-struct progress {
-    uint64_t deleted, deadline_ns;
-    char step[32], waiting_for[200];
+struct erasure {
+    const char *user;
+    char id[32];
+};
+
+/* The erasures of one command. Those before each position have got that far. */
+struct batch {
+    struct command *c;
+    struct erasure *erasures;
+    size_t count, requested, hidden;
+    struct client_answer accepted; /* the response to the latest request */
+    struct buf left;               /* the distinct places that the reports leave, as JSON objects */
+    char step[32], waiting_for[200]; /* as last seen, so that shared news is printed once */
 };
 
 static uint64_t number(struct slice object, const char *name)
@@ -26,82 +43,117 @@ static bool has_state(struct slice body, const char *state)
     return slice_eq(api_text(body, "state"), slice_cstr(state));
 }
 
-/* Prints what has changed. Returns false once the erasure is blocked, or has made no progress
- * within the timeout. Rewriting files may take any time. */
-static bool note_progress(const struct command *c, struct slice body, struct progress *p)
+static bool is_hidden(struct slice body)
 {
-    struct progress now = {.deleted = number(body, "deleted"), .deadline_ns = p->deadline_ns};
+    struct slice step = api_text(body, "step");
 
-    (void)json_member_text(body, SLICE("step"), now.step, sizeof now.step);
-    if (!json_member_text(body, SLICE("waiting_for"), now.waiting_for, sizeof now.waiting_for)) {
-        now.waiting_for[0] = '\0';
-    }
-    bool rewriting = strncmp(now.step, "replaced_", strlen("replaced_")) == 0;
-    bool moved = strcmp(now.step, p->step) != 0;
-    if (now.deleted != p->deleted) {
-        output_error(c->target.verb, "deletions accepted so far: %llu",
-                     (unsigned long long)now.deleted);
-    }
-    if (now.waiting_for[0] != '\0' && strcmp(now.waiting_for, p->waiting_for) != 0) {
-        output_error(c->target.verb, "waiting: %s", now.waiting_for);
-    } else if (moved && rewriting) {
-        output_error(c->target.verb, "removing the %s from ClickHouse's files",
-                     strcmp(now.step, "replaced_rows") == 0 ? "rows" : "replaced parts");
-    }
-    if (moved || now.deleted != p->deleted || (rewriting && now.waiting_for[0] == '\0')) {
-        now.deadline_ns = os_clock_mono_ns() + c->target.timeout_s * NS_PER_S;
-    }
-    *p = now;
-    return !has_state(body, "blocked") && os_clock_mono_ns() < p->deadline_ns;
+    return slice_starts(step, SLICE("replaced_")) || slice_eq(step, SLICE("free_pages")) ||
+           slice_eq(step, SLICE("database")) || slice_eq(step, SLICE("done"));
 }
 
-/* After EXIT_DONE, *report is the finished erasure, and must be freed. */
-static int follow(struct command *c, const char *id, struct client_answer *report)
+/* Prints what has changed since *deleted was counted, and returns whether that is progress.
+ * Rewriting files may take any time. */
+static bool note_progress(struct batch *b, struct slice body, uint64_t *deleted)
 {
+    const char *verb = b->c->target.verb;
+    char step[sizeof b->step] = "", waiting_for[sizeof b->waiting_for] = "";
+
+    (void)json_member_text(body, SLICE("step"), step, sizeof step);
+    if (!json_member_text(body, SLICE("waiting_for"), waiting_for, sizeof waiting_for)) {
+        waiting_for[0] = '\0';
+    }
+    bool rewriting = strncmp(step, "replaced_", strlen("replaced_")) == 0;
+    bool moved = strcmp(step, b->step) != 0, grew = number(body, "deleted") != *deleted;
+    *deleted = number(body, "deleted");
+    if (grew && b->count == 1 && b->hidden == 0) {
+        output_error(verb, "deletions accepted so far: %llu", (unsigned long long)*deleted);
+    }
+    if (waiting_for[0] != '\0' && strcmp(waiting_for, b->waiting_for) != 0) {
+        output_error(verb, "waiting: %s", waiting_for);
+    }
+    memcpy(b->step, step, sizeof step);
+    memcpy(b->waiting_for, waiting_for, sizeof waiting_for);
+    return moved || grew || (rewriting && waiting_for[0] == '\0');
+}
+
+/* Waits until the erasure is done or, if it is the next to be hidden, until then. After EXIT_DONE,
+ * *report is the erasure, and must be freed. Erasures take turns, so each gets a second more. */
+static int follow(struct batch *b, size_t index, struct client_answer *report)
+{
+    struct command *c = b->c;
     struct command get = {.op = operation_find("get-user-erasure"), .target = c->target};
-    struct progress progress = {0};
+    const char *id = b->erasures[index].id;
+    bool hiding = index == b->hidden;
+    uint64_t patience_ns = (c->target.timeout_s + MIN(b->count - 1, UNHIDDEN_MAX)) * NS_PER_S;
+    uint64_t deadline_ns = os_clock_mono_ns() + patience_ns, deleted = 0;
+    const char *state =
+        hiding ? "the erasure is incomplete" : "the user is hidden, but the bytes remain";
     int code;
 
     *command_value(&get, "id") = *command_value(c, "id");
     *command_value(&get, "erasure_id") = id;
     while ((code = command_send(&get, report)) == EXIT_DONE) {
-        bool continues = note_progress(c, buf_slice(&report->body), &progress);
+        struct slice body = buf_slice(&report->body);
+        bool blocked = has_state(body, "blocked");
 
-        if (has_state(buf_slice(&report->body), "done")) {
+        if (note_progress(b, body, &deleted)) {
+            deadline_ns = os_clock_mono_ns() + patience_ns;
+        }
+        if (hiding ? is_hidden(body) : has_state(body, "done")) {
             return EXIT_DONE;
         }
-        bool blocked = has_state(buf_slice(&report->body), "blocked");
         client_answer_free(report);
         if (blocked) {
-            return command_fail(c, EXIT_FAILED,
-                                "the erasure is incomplete; fix the cause and run it again");
+            return command_fail(c, EXIT_FAILED, "%s; fix the cause and run it again", state);
         }
-        if (!continues) {
+        if (os_clock_mono_ns() >= deadline_ns) {
             code = EXIT_FAILED;
             break;
         }
         pause_ms(POLL_MS);
     }
     return command_fail(c, code,
-                        "the erasure is incomplete, and the server continues it; see `tallyman "
-                        "status` and `tallyman person erasure %s %s`",
-                        *command_value(c, "id"), id);
+                        "%s, and the server continues it; see `tallyman status` and `tallyman "
+                        "person erasure %s %s`",
+                        state, *command_value(c, "id"), id);
 }
 
-static bool print_report(struct slice body)
+static bool print_places(struct slice rows)
 {
     const struct field *places = operation_find("get-user-erasure")->output;
-    struct slice id = api_text(body, "erasure_id");
 
     while (strcmp(places->name, "places") != 0) {
         places++;
     }
+    return command_print_table(places->members, rows);
+}
+
+static void print_counts(struct slice body)
+{
+    struct slice id = api_text(body, "erasure_id");
+
     output_printf("events deleted: %llu, rejected events removed: %llu\n",
                   (unsigned long long)number(body, "deleted"),
                   (unsigned long long)number(body, "rejected_removed"));
     output_printf("erasure %.*s is done; ids searched: %llu\n", (int)id.len, id.ptr,
                   (unsigned long long)number(body, "ids"));
-    return command_print_table(places->members, api_text(body, "places"));
+}
+
+/* The reports of many erasures are nearly the same, so only what they leave is printed, once. */
+static void collect_places(struct batch *b, struct slice report)
+{
+    struct json_iter it = json_iter_array(api_text(report, "places"));
+
+    for (struct slice place; json_next_element(&it, &place);) {
+        struct slice state = api_text(place, "state");
+        bool leaves = slice_eq(state, SLICE("kept")) || slice_eq(state, SLICE("pending"));
+
+        if (leaves &&
+            (b->left.len == 0 || memmem(b->left.ptr, b->left.len, place.ptr, place.len) == NULL)) {
+            buf_put_char(&b->left, b->left.len == 0 ? '[' : ',');
+            buf_put_slice(&b->left, place);
+        }
+    }
 }
 
 static void name_other_ids(struct command *c, struct slice report, struct slice names)
@@ -119,33 +171,170 @@ static void name_other_ids(struct command *c, struct slice report, struct slice 
     }
 }
 
-static int erase_user(struct command *c)
+static int request_next(struct batch *b)
 {
-    struct client_answer accepted, report;
-    char id[32] = "";
-    int code = command_send(c, &accepted);
+    struct erasure *x = &b->erasures[b->requested];
+
+    client_answer_free(&b->accepted);
+    *command_value(b->c, "user") = x->user;
+    int code = command_send(b->c, &b->accepted);
+    if (code != EXIT_DONE) {
+        b->accepted = (struct client_answer){0};
+        return code;
+    }
+    (void)json_member_text(buf_slice(&b->accepted.body), SLICE("erasure_id"), x->id, sizeof x->id);
+    b->requested++;
+    return EXIT_DONE;
+}
+
+static int await_hidden(struct batch *b)
+{
+    struct client_answer report;
+    int code = follow(b, b->hidden, &report);
 
     if (code != EXIT_DONE) {
         return code;
     }
-    (void)json_member_text(buf_slice(&accepted.body), SLICE("erasure_id"), id, sizeof id);
-    code = follow(c, id, &report);
-    if (code == EXIT_DONE) {
-        struct slice body = buf_slice(&report.body);
+    if (++b->hidden == b->count &&
+        slice_eq(api_text(buf_slice(&report.body), "physical"), SLICE("true"))) {
+        output_error(b->c->target.verb,
+                     "%s hidden from all queries. Removing the bytes can take minutes, and goes "
+                     "on if you stop this command",
+                     b->count == 1 ? "the user is" : "all the users are");
+    }
+    client_answer_free(&report);
+    return EXIT_DONE;
+}
 
-        if (c->json) {
-            api_print_json(NULL, body);
-        } else if (!print_report(body)) {
+static int await_report(struct batch *b, size_t index)
+{
+    struct command *c = b->c;
+    struct client_answer report;
+    int code = follow(b, index, &report);
+
+    if (code != EXIT_DONE) {
+        return code;
+    }
+    struct slice body = buf_slice(&report.body);
+    if (c->json) {
+        api_print_json(NULL, body);
+    } else {
+        print_counts(body);
+        if (b->count > 1) {
+            collect_places(b, body);
+        } else if (!print_places(api_text(body, "places"))) {
             code = command_fail(c, EXIT_FAILED, "the server's response is malformed");
         }
-        if (number(body, "deleted") == 0) {
-            output_error(c->target.verb, "no events have this ID; if you expected some, find the "
-                                         "user's distinct ID with `tallyman person search`");
-        }
-        name_other_ids(c, body, api_text(buf_slice(&accepted.body), "other_ids"));
-        client_answer_free(&report);
     }
-    client_answer_free(&accepted);
+    if (number(body, "deleted") == 0) {
+        output_error(c->target.verb,
+                     "no events have this ID: \"%.200s\"; if you expected some, find the user's "
+                     "distinct ID with `tallyman person search`",
+                     b->erasures[index].user);
+    }
+    name_other_ids(c, body,
+                   b->count == 1 ? api_text(buf_slice(&b->accepted.body), "other_ids") : SLICE(""));
+    client_answer_free(&report);
+    return code;
+}
+
+/* All are requested before any pass is waited for, so that they share one. */
+static int erase_batch(struct batch *b)
+{
+    int code = EXIT_DONE;
+
+    while (code == EXIT_DONE && b->hidden < b->count) {
+        bool has_room = b->requested < b->count && b->requested - b->hidden < UNHIDDEN_MAX;
+
+        code = has_room ? request_next(b) : await_hidden(b);
+    }
+    if (b->count > 1 && b->requested < b->count) {
+        output_error(b->c->target.verb,
+                     "the server erases the first %zu of %zu users; \"%.200s\" and those after it "
+                     "were not accepted",
+                     b->requested, b->count, b->erasures[b->requested].user);
+    }
+    for (size_t i = 0; code == EXIT_DONE && i < b->count; i++) {
+        code = await_report(b, i);
+    }
+    if (code == EXIT_DONE && b->left.len != 0) {
+        buf_put_char(&b->left, ']');
+        if (b->left.failed || !print_places(buf_slice(&b->left))) {
+            code = command_fail(b->c, EXIT_FAILED, "the server's response is malformed");
+        }
+    }
+    return code;
+}
+
+/* `users` has the text of each, followed by a NUL. */
+static int erase_all(struct command *c, const struct buf *users)
+{
+    struct batch b = {.c = c};
+
+    for (size_t at = 0; at < users->len; at++) {
+        b.count += users->ptr[at] == '\0';
+    }
+    if (b.count == 0 && !users->failed) {
+        return command_fail(c, EXIT_USAGE, "standard input lists no user");
+    }
+    b.erasures = users->failed ? NULL : calloc(b.count, sizeof *b.erasures);
+    if (b.erasures == NULL) {
+        return command_fail(c, EXIT_FAILED, "out of memory");
+    }
+    const char *user = users->ptr;
+    for (size_t i = 0; i < b.count; i++, user += strlen(user) + 1) {
+        b.erasures[i].user = user;
+    }
+    int code = erase_batch(&b);
+    client_answer_free(&b.accepted);
+    buf_free(&b.left);
+    free(b.erasures);
+    return code;
+}
+
+static int read_list(struct command *c, struct buf *users)
+{
+    struct buf text = {0};
+    struct err e = {0};
+    int r = text_file_load_fd(STDIN_FILENO, "standard input", LIST_BYTES_MAX, &text, &e);
+
+    if (r == 0 && text.len != 0 && memchr(text.ptr, '\0', text.len) != NULL) {
+        r = err_set(&e, ERR_INVALID_ENCODING,
+                    "standard input has a NUL byte; list one user on each line");
+    }
+    for (struct slice rest = buf_slice(&text); r == 0 && rest.len != 0;) {
+        struct slice line = text_take_until(&rest, '\n');
+
+        if (line.len != 0) {
+            buf_put_slice(users, line);
+            buf_put_char(users, '\0');
+        }
+    }
+    buf_free(&text);
+    return r == 0 ? EXIT_DONE : command_fail(c, EXIT_USAGE, "%s", e.text);
+}
+
+static const char *user_operand(struct command *c, unsigned index)
+{
+    return index == 0 ? *command_value(c, "user") : c->more_operands[index - 1];
+}
+
+static int erase_users(struct command *c)
+{
+    struct buf users = {0};
+    int code = EXIT_DONE;
+
+    for (unsigned i = 0; code == EXIT_DONE && i <= c->more_count; i++) {
+        const char *user = user_operand(c, i);
+
+        if (strcmp(user, "-") == 0) {
+            code = read_list(c, &users);
+        } else {
+            buf_put(&users, user, strlen(user) + 1);
+        }
+    }
+    code = code != EXIT_DONE ? code : erase_all(c, &users);
+    buf_free(&users);
     return code;
 }
 
@@ -187,9 +376,12 @@ static int erase_events(struct command *c)
             *command_value(&job, operation_input(c->op, i)->name) = c->values[i];
         }
     }
-    *command_value(&job, "user") = *user;
     *command_value(&job, "by") = by;
-    return erase_user(&job);
+    struct buf users = {0};
+    buf_put(&users, *user, strlen(*user) + 1);
+    int code = erase_all(&job, &users);
+    buf_free(&users);
+    return code;
 }
 
 static bool print_persons(struct slice body)
@@ -246,8 +438,13 @@ static void explain_user(struct command *c, bool confirmed)
 {
     const char *by = *command_value(c, "by");
 
-    if (!confirmed && (by == NULL || strcmp(by, "distinct_id") != 0)) {
-        show_linked_ids(c, *command_value(c, "user"));
+    if (confirmed || (by != NULL && strcmp(by, "distinct_id") == 0)) {
+        return;
+    }
+    for (unsigned i = 0; i <= c->more_count; i++) {
+        if (strcmp(user_operand(c, i), "-") != 0) {
+            show_linked_ids(c, user_operand(c, i));
+        }
     }
 }
 
@@ -265,5 +462,10 @@ const struct command_style event_styles[] = {
      .help = "`event erase --distinct-id` leaves the person's other IDs; `tallyman person erase` "
              "erases them\nall. Both wait until the erasure is done, and are safe to run again.\n"},
     {.operation = "list-persons", .run = list_persons, .print = print_persons},
-    {.operation = "erase-user", .run = erase_user, .explain = explain_user},
+    {.operation = "erase-user",
+     .run = erase_users,
+     .explain = explain_user,
+     .repeats_operand = true,
+     .help = "`person erase` takes several users, or - for a list on standard input, one on each "
+             "line.\nThey share the work of removing the bytes.\n"},
     {0}};

@@ -82,6 +82,9 @@ static const struct job_kind {
     [JOB_ERASURES] =
         {"erasures", user_erasures_step, ALWAYS, USE_DELETE, WORKER_IDLE,
          JOB_SENDS | JOB_ON_DEMAND},
+    [JOB_ERASURE_PASSES] =
+        {"erasure-passes", erasure_passes_step, ALWAYS, USE_DELETE, WORKER_IDLE,
+         JOB_SENDS | JOB_ON_DEMAND},
     [JOB_DELETIONS] =
         {"deletions", project_cleanup_step, ALWAYS, USE_DELETE, 60 * SECOND, JOB_ON_DEMAND},
     [JOB_PIPELINE_WATCH] =

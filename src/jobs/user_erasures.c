@@ -1,54 +1,29 @@
-/* Each round takes every unfinished erasure one page or step further through `steps`, and commits
+/* Each round takes every unhidden erasure one page or step further through `steps`, and commits
  * its position together with its changes. Every step is safe to repeat.
  *
  * Events only move from the queue and the outbox into ClickHouse, so searching ClickHouse last
  * misses none. The person, which lists the ids, is deleted after all searches. The job's own copy
- * of the ids is deleted before SQLite's free space is cleared. */
+ * of the ids is deleted before erasure_passes.c takes over a physical erasure. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/param.h>
 
 #include "base/ensure.h"
-#include "base/log.h"
-#include "base/problem.h"
-#include "events/cleanup/deleter.h"
-#include "events/cleanup/erasure_purge.h"
-#include "events/cleanup/erasure_report.h"
 #include "events/cleanup/erasure_search.h"
 #include "events/clickhouse/reconcile_request.h"
+#include "jobs/erasure_common.h"
 #include "jobs/jobs.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
-#include "store/replication/takeover.h"
-#include "store/shrink.h"
 
-#define POLL_MS    100u
-#define SLOW_MS    1000u /* between polls of ClickHouse, and while something is in the way */
-#define STALLED_MS 60000
 #define SLICE_NS   UINT64_C(5000000)
 #define WAKE_NS    UINT64_C(2000000000)
-#define FILL_BYTES (256 << 10)
 #define USE_SEARCH (USE_READ | USE_ALL_ROWS)
-#define OBSTRUCTED "another physical erasure is not finishing; `tallyman status` says why"
 
-static const struct problem_kind stalled = {
-    .code = "erasure_stalled",
-    .title = "A user's erasure is not finishing",
-    .remedy = "Fix the cause; the server retries. If ClickHouse rejected deletions, repeat the "
-              "erasure afterwards. `tallyman person erasures PROJECT` lists the erasures."};
-
-/* One erasure at a time runs the physical steps. Zeros are a correct state at any of them. */
-struct purging {
-    int64_t id, version;
-    struct erasure_purge purge;
-    unsigned rollbacks; /* of ClickHouse, before the rows were purged */
-    bool fenced, filling, scrubbing;
-    bool obstructed; /* and so are the erasures that wait for their turn */
-};
+static const struct erasure_steps hiding = {ERASURE_REJECTED, ERASURE_TOMBSTONES};
 
 struct erasures {
     uint64_t next_wake_ns; /* of the sender of persons */
-    struct purging purging;
 };
 
 struct task {
@@ -56,20 +31,15 @@ struct task {
     struct erasures *all;
     enum erasure_step step; /* at the start of this round */
     struct user_erasure x;
-    char waiting[sizeof((struct user_erasure){0}).waiting]; /* what the step found */
-    bool blocked;
-    bool postponed;        /* by something that ends by itself, which is no stall */
+    struct obstacle obstacle;
     worker_job_fn *change; /* gets the task */
     struct erase_page page;
     size_t handled;
-    struct buf places;
-    enum shrink_scrub scrub;
 };
 
 static int wait_for(struct task *t, const char *what)
 {
-    (void)snprintf(t->waiting, sizeof t->waiting, "%.*s", (int)sizeof t->waiting - 1, what);
-    return JOB_AGAIN;
+    return obstacle_set(&t->obstacle, what);
 }
 
 /* ---- commits ---- */
@@ -93,8 +63,8 @@ static int run_job(void *ctx, struct store *s, struct err *e)
     r = result < 0 ? result : count_refusals(s, t->x.project, &after, e);
     t->x.count[ERASED_REFUSALS] += before - after;
     ensure(t->change == NULL || may_follow(t));
-    t->x.blocked = t->blocked;
-    memcpy(t->x.waiting, t->waiting, sizeof t->waiting);
+    t->x.blocked = t->obstacle.blocked;
+    memcpy(t->x.waiting, t->obstacle.waiting, sizeof t->obstacle.waiting);
     r = r != 0 ? r : user_erasure_save(s, &t->x, e);
     return r != 0 ? r : result;
 }
@@ -104,27 +74,6 @@ static int commit(struct task *t, worker_job_fn *change, struct err *e)
     t->change = change;
     disk_reserve_release();
     return worker_commit(t->job->worker, run_job, t, e);
-}
-
-static int finish_job(void *ctx, struct store *s, struct err *e)
-{
-    struct task *t = ctx;
-
-    return user_erasure_finish(s, &t->x, buf_slice(&t->places), e);
-}
-
-static int finish(struct task *t, struct err *e)
-{
-    const struct erasure_report report = {&t->x, t->job->clickhouse->target, t->job->db,
-                                          t->scrub == SCRUB_REWRITTEN};
-    int r = erasure_report_put(&report, &t->places, e);
-
-    r = r != 0 ? r : commit(t, finish_job, e);
-    if (r == 0) {
-        log_line(LOG_INFO, "erasures", "erasure %lld of project %s is done", (long long)t->x.id,
-                 t->x.project_name);
-    }
-    return r;
 }
 
 /* ---- waiting for ClickHouse ---- */
@@ -141,8 +90,8 @@ static int await_backlog(struct task *t, struct err *e)
         return JOB_AGAIN;
     }
     if (backlog.deletions != 0 && backlog.rejected == backlog.deletions) {
-        t->blocked = true;
-        (void)snprintf(t->waiting, sizeof t->waiting,
+        t->obstacle.blocked = true;
+        (void)snprintf(t->obstacle.waiting, sizeof t->obstacle.waiting,
                        "deletions that ClickHouse rejected: %lld; see `tallyman mutation list %s "
                        "--state rejected`",
                        (long long)backlog.rejected, t->x.project_name);
@@ -160,7 +109,8 @@ static int await_backlog(struct task *t, struct err *e)
         job_wake(JOB_PERSONS);
     }
     /* A row of a person that is refused alone is no failure of the sender. */
-    return (int64_t)os_clock_real_ms() - t->x.requested_ms > STALLED_MS && backlog.persons != 0
+    return (int64_t)os_clock_real_ms() - t->x.requested_ms > ERASURE_STALLED_MS &&
+                   backlog.persons != 0
                ? wait_for(t,
                           "ClickHouse does not have the person's tombstone; see `tallyman status`")
                : JOB_AGAIN;
@@ -171,6 +121,7 @@ static int forget_ids_job(void *ctx, struct store *s, struct err *e)
     struct task *t = ctx;
 
     t->x.step = ERASURE_ROWS;
+    t->x.after = 0;
     return user_erasure_forget_ids(s, &t->x, e);
 }
 
@@ -187,7 +138,12 @@ static int await_tombstones(struct task *t, struct err *e)
     if (r != 0) {
         return r;
     }
-    return t->x.physical ? commit(t, forget_ids_job, e) : finish(t, e);
+    if (!t->x.physical) {
+        return erasure_conclude(t->job, &t->x, false, e);
+    }
+    r = commit(t, forget_ids_job, e);
+    job_wake(JOB_ERASURE_PASSES);
+    return r;
 }
 
 /* ---- searching ---- */
@@ -326,116 +282,7 @@ static int search_page(struct task *t, struct err *e)
     if (r == 0 && t->x.step == ERASURE_TOMBSTONES) {
         job_wake(JOB_PERSONS);
     }
-    return r == 0 && t->waiting[0] != '\0' ? JOB_AGAIN : r;
-}
-
-/* ---- removing the bytes ---- */
-
-static int next_step_job(void *ctx, struct store *s, struct err *e)
-{
-    (void)s;
-    (void)e;
-    ((struct task *)ctx)->x.step++;
-    return 0;
-}
-
-/* A batch that was selected before the deletions could insert an original after the purge. */
-static int purge_rows(struct task *t, struct err *e)
-{
-    struct purging *p = &t->all->purging;
-
-    if (!p->fenced) {
-        sink_fence(t->job->env->sink);
-        t->job->deleter->quiet_since_ns = 0;
-        p->rollbacks = reconcile_rollbacks;
-        p->fenced = true;
-    }
-    if (!sink_passed_fence(t->job->env->sink)) {
-        return JOB_AGAIN;
-    }
-    int r = erasure_purge_rows(t->job, &p->purge, &t->x, e);
-    return r != 0 ? r : commit(t, next_step_job, e);
-}
-
-static int purge_again_job(void *ctx, struct store *s, struct err *e)
-{
-    (void)s;
-    (void)e;
-    ((struct task *)ctx)->x.step = ERASURE_TOMBSTONES;
-    return 0;
-}
-
-static int await_parts(struct task *t, struct err *e)
-{
-    struct purging *p = &t->all->purging;
-    int r = erasure_purge_parts(t->job, &p->purge, e);
-
-    r = r != 0 ? r : reconcile_now(RECONCILE_CHANGES, worker_cancel(t->job->worker), e);
-    if (r == 0 && p->rollbacks != reconcile_rollbacks) {
-        *p = (struct purging){0};
-        return commit(t, purge_again_job, e);
-    }
-    return r != 0 ? r : commit(t, next_step_job, e);
-}
-
-/* Takes every free page for zeros. */
-static int fill_job(void *ctx, struct store *s, struct err *e)
-{
-    struct task *t = ctx;
-    int64_t free_pages;
-    int r = db_number(store_db(s), "PRAGMA freelist_count", 0, &free_pages, e);
-
-    if (r != 0 || free_pages == 0) {
-        t->x.step++;
-        return r;
-    }
-    r = sql_run(store_db(s), "INSERT INTO erasure_filler VALUES(NULL, ?1, zeroblob(?2))",
-                SQL_ARGS(SQL_INT(t->x.project), SQL_INT(FILL_BYTES)), e);
-    r = r != 0 ? r : db_number(store_db(s), "PRAGMA freelist_count", 0, &free_pages, e);
-    t->x.step += free_pages == 0;
-    return r != 0 || free_pages == 0 ? r : STORE_AGAIN;
-}
-
-static int scrub_job(void *ctx, struct store *s, struct err *e)
-{
-    struct task *t = ctx;
-    int r = db_exec(
-        store_db(s),
-        "DELETE FROM erasure_filler WHERE id IN (SELECT id FROM erasure_filler LIMIT 8)", e);
-
-    if (r != 0 || sqlite3_changes(store_db(s)) != 0) {
-        return r != 0 ? r : STORE_AGAIN;
-    }
-    t->scrub = shrink_scrub(s, !t->all->purging.scrubbing);
-    t->all->purging.scrubbing = true;
-    return 0;
-}
-
-static int fill_pages(struct task *t, struct err *e)
-{
-    t->all->purging.filling = true;
-    return commit(t, fill_job, e);
-}
-
-static int fill_again_job(void *ctx, struct store *s, struct err *e)
-{
-    (void)s;
-    (void)e;
-    ((struct task *)ctx)->x.step = ERASURE_FREE_PAGES;
-    return 0;
-}
-
-/* Each node has its own free pages, so the node that finishes must have filled them itself. */
-static int scrub_database(struct task *t, struct err *e)
-{
-    if (takeover_is_clustered() && !t->all->purging.filling) {
-        return commit(t, fill_again_job, e);
-    }
-    int r = worker_commit(t->job->worker, scrub_job, t, e);
-    if (r != 0) {
-        return r;
-    }
-    return t->scrub < SCRUB_EMPTIED ? JOB_AGAIN : finish(t, e);
+    return r == 0 && t->obstacle.waiting[0] != '\0' ? JOB_AGAIN : r;
 }
 
 /* ---- the steps ---- */
@@ -447,57 +294,38 @@ static const struct {
     int (*run)(struct task *t, struct err *e);
     unsigned use;
     enum erasure_step also;
-} steps[ERASURE_DONE] = {
+} steps[ERASURE_ROWS] = {
     // clang-format off
     [ERASURE_REJECTED]   = {"rejected events",  search_page,      0,          ERASURE_REJECTED},
     [ERASURE_QUEUED]     = {"queued events",    search_page,      0,          ERASURE_QUEUED},
     [ERASURE_CORRECTED]  = {"corrections",      search_page,      0,          ERASURE_CORRECTED},
     [ERASURE_DELIVERED]  = {"delivered events", search_page,      USE_SEARCH, ERASURE_REJECTED},
-    [ERASURE_TOMBSTONES] = {"tombstones",       await_tombstones, USE_READ,   ERASURE_DONE},
-    [ERASURE_ROWS]       = {"rows",             purge_rows,       USE_DELETE, ERASURE_ROWS},
-    [ERASURE_PARTS]      = {"replaced parts",   await_parts,      USE_WRITE,  ERASURE_TOMBSTONES},
-    [ERASURE_FREE_PAGES] = {"free pages",       fill_pages,       USE_WRITE,  ERASURE_FREE_PAGES},
-    [ERASURE_DATABASE]   = {"database",         scrub_database,   USE_WRITE,  ERASURE_FREE_PAGES},
+    [ERASURE_TOMBSTONES] = {"tombstones",       await_tombstones, USE_READ,   ERASURE_TOMBSTONES},
     // clang-format on
 };
 
-/* Only an erasure that is not physical may end at its tombstones. */
 static bool may_follow(const struct task *t)
 {
-    if (t->step == ERASURE_TOMBSTONES && t->x.step != t->step) {
-        return t->x.step == (t->x.physical ? ERASURE_ROWS : ERASURE_DONE);
-    }
     return t->x.step == t->step || t->x.step == t->step + 1 || t->x.step == steps[t->step].also;
 }
 
 static int run_step(struct task *t, struct err *e)
 {
-    struct purging *p = &t->all->purging;
     struct script *s = t->job->clickhouse;
 
-    ensure(t->step < ERASURE_DONE);
+    ensure(t->step < ERASURE_ROWS);
     s->use = steps[t->step].use;
-    if (s->use != 0 && !script_may(s, s->use)) {
-        return JOB_AGAIN;
-    }
-    if (t->step >= ERASURE_ROWS) {
-        if (p->id != 0 && p->id != t->x.id) {
-            t->postponed = true; /* the status names the one that runs */
-            return p->obstructed ? wait_for(t, OBSTRUCTED) : JOB_AGAIN;
-        }
-        p->id = t->x.id;
-        p->version = t->x.version;
-    }
-    return steps[t->step].run(t, e);
+    return s->use != 0 && !script_may(s, s->use) ? JOB_AGAIN : steps[t->step].run(t, e);
 }
 
 /* Records what the erasure waits for. After a failure, t->x may hold changes that were undone. */
 static int save_waiting(struct task *t, struct err *e)
 {
     int64_t id = t->x.id, version = t->x.version;
-    int r = user_erasure_next(t->job->db, id - 1, &t->x, e);
-    bool changed = r == 0 && t->x.id == id && t->x.version == version &&
-                   (t->x.blocked != t->blocked || strcmp(t->x.waiting, t->waiting) != 0);
+    int r = user_erasure_next(t->job->db, hiding, id - 1, &t->x, e);
+    bool changed =
+        r == 0 && t->x.id == id && t->x.version == version &&
+        (t->x.blocked != t->obstacle.blocked || strcmp(t->x.waiting, t->obstacle.waiting) != 0);
 
     r = changed ? commit(t, NULL, e) : r;
     t->x.id = id;
@@ -509,25 +337,10 @@ static uint64_t advance(struct task *t, struct err *failure)
 {
     struct err e = {0};
     int r = run_step(t, &e);
-    enum hold hold = t->job->clickhouse->hold;
 
-    script_reset(t->job->clickhouse, false);
+    r = obstacle_after_step(&t->obstacle, t->job, r, &e);
     if (r == 0 || r == ERR_GONE) {
         return 0;
-    }
-    /* Some statements have a script of their own. */
-    if (r == ERR_ENGINE_UNAVAILABLE && clickhouse_is_starting(t->job->clickhouse->target)) {
-        return SLOW_MS;
-    }
-    if (hold != HOLD_NONE) {
-        t->postponed = hold_ends_by_itself(hold);
-        r = wait_for(t, hold_text(hold));
-    } else if (r == ERR_CONFLICT) {
-        (void)wait_for(t, e.text);
-    } else if (r == ERR_ENGINE_UNAVAILABLE) { /* the cause can name paths and URLs */
-        (void)wait_for(t, "a request to ClickHouse failed; `tallyman status` says why");
-    } else if (r < 0) {
-        (void)wait_for(t, "a step failed; `tallyman status` says why");
     }
     if (r < 0) {
         err_set(failure, r, "erasure %lld: %.200s", (long long)t->x.id, e.text);
@@ -538,22 +351,7 @@ static uint64_t advance(struct task *t, struct err *failure)
     if (r < 0) {
         return WORKER_IDLE;
     }
-    return t->waiting[0] != '\0' || t->step == ERASURE_ROWS ? SLOW_MS : POLL_MS;
-}
-
-/* Names what an unfinished erasure waits for. True if it has stalled. */
-static bool report(struct task *t)
-{
-    (void)snprintf(t->job->waiting, sizeof t->job->waiting,
-                   "erasure %lld, at the step \"%s\"%s%.140s", (long long)t->x.id,
-                   steps[t->step].name, t->waiting[0] != '\0' ? ": " : "", t->waiting);
-    if (t->waiting[0] == '\0' || t->postponed ||
-        (!t->blocked && (int64_t)os_clock_real_ms() - t->x.requested_ms <= STALLED_MS)) {
-        return false;
-    }
-    problem_raise(&stalled, "", "erasure %lld of project %s: %s", (long long)t->x.id,
-                  t->x.project_name, t->waiting);
-    return true;
+    return t->obstacle.waiting[0] != '\0' ? ERASURE_SLOW_MS : ERASURE_POLL_MS;
 }
 
 int user_erasures_step(struct job *job, struct err *e)
@@ -562,7 +360,7 @@ int user_erasures_step(struct job *job, struct err *e)
     const atomic_bool *cancel = worker_cancel(job->worker);
     struct task *t = calloc(1, sizeof *t);
     uint64_t wait_ms = WORKER_IDLE;
-    bool is_stalled = false, purges = false;
+    bool is_stalled = false;
 
     if (t == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for an erasure");
@@ -571,34 +369,24 @@ int user_erasures_step(struct job *job, struct err *e)
         memset(t, 0, sizeof *t);
         t->job = job;
         t->all = all;
-        if (user_erasure_next(job->db, after, &t->x, e) != 0 || t->x.id == 0) {
+        if (user_erasure_next(job->db, hiding, after, &t->x, e) != 0 || t->x.id == 0) {
             break;
         }
         t->step = t->x.step;
-        if (t->x.id == all->purging.id && t->x.version != all->purging.version) {
-            all->purging = (struct purging){0};
-        }
         uint64_t next_ms = advance(t, e);
         wait_ms = MIN(wait_ms, next_ms);
-        if (t->x.id == all->purging.id) {
-            purges = true;
-            all->purging.obstructed = t->waiting[0] != '\0' && !t->postponed;
-        }
-        buf_free(&t->places);
-        is_stalled = is_stalled || report(t);
+        is_stalled =
+            is_stalled || obstacle_report(&t->obstacle, job, "", &t->x, steps[t->step].name);
     }
     free(t);
-    if (!purges) {
-        all->purging = (struct purging){0};
-    }
     job->next_ms = wait_ms;
     if (e->code != 0 && !atomic_load(cancel)) {
-        problem_raise(&stalled, "", "%s", e->text);
-        job->next_ms = wait_ms == 0 ? 0 : MAX(wait_ms, SLOW_MS);
+        problem_raise(&erasure_stalled, "", "%s", e->text);
+        job->next_ms = wait_ms == 0 ? 0 : MAX(wait_ms, ERASURE_SLOW_MS);
         return e->code;
     }
     if (!is_stalled) {
-        problem_clear(&stalled, NULL);
+        problem_clear(&erasure_stalled, "");
     }
     return wait_ms == WORKER_IDLE ? 0 : JOB_AGAIN;
 }

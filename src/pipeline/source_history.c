@@ -45,12 +45,13 @@ int history_source_limit(const struct pipeline *p, struct arena *arena, struct s
     return out->ptr != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the sources");
 }
 
-/* A name in the filter is STREAM or SOURCE/STREAM. */
+/* A name in the filter is STREAM or SOURCE/STREAM. Erasures always pass, or the receiver would keep
+ * what was erased. They are all that a reader of no source is shown. */
 static bool is_named(const struct page *page, struct slice source, struct slice stream)
 {
     char both[260]; /* each has up to 128 bytes */
 
-    if (page_wants(page, stream)) {
+    if (page_wants(page, stream) || sources_show(SLICE(""), source, stream)) {
         return true;
     }
     (void)snprintf(both, sizeof both, "%.*s/%.*s", (int)source.len, source.ptr, (int)stream.len,

@@ -284,7 +284,9 @@ export function analyticsTests() {
   test('a person is erased with all ids', async () => {
     await click('Erase person');
     await dialog.getByLabel('Reason').fill(MARKUP);
+    assert.ok(await dialog.getByLabel('Also remove the bytes').isChecked());
     await click('Erase person', dialog);
+    await see('The person is hidden from all queries');
     await page.locator('header .badge', { hasText: 'Done' }).waitFor();
     await see('28 events of 2 IDs');
     await audit('erasure');

@@ -28,7 +28,7 @@ static void put_erasure(struct buf *b, const struct user_erasure *x)
             : x->blocked            ? "blocked"
             : waiting               ? "waiting"
                                     : "running");
-    jw_cstr(b, "step", steps[x->step]);
+    jw_cstr(b, "step", steps[x->step == ERASURE_LIFETIME ? ERASURE_PARTS : x->step]);
     jw_bool(b, "whole_person", x->whole);
     jw_bool(b, "physical", x->physical);
     jw_uint(b, "ids", (uint64_t)x->count[ERASED_IDS]);
@@ -120,9 +120,11 @@ static int store_request(struct call *call, struct err *e)
 {
     struct request *q = call->state;
     struct slice reason = call_input(call, "reason")->text;
+    const struct input *physical = call_input(call, "physical");
     struct user_erasure x = {.project = call->project,
                              .whole = call_input(call, "by")->number != BY_DISTINCT_ID,
-                             .physical = call_input(call, "physical")->number != 0};
+                             .physical =
+                                 !physical->given || physical->null || physical->number != 0};
     int r = persons_check_built(call, e);
 
     (void)snprintf(x.project_name, sizeof x.project_name, "%s", call_input(call, "id")->text.ptr);
@@ -214,7 +216,7 @@ static int list_erasures(struct call *call, struct err *e)
     FIELD(ID, "erasure_id", "The erasure's id", .column = "id"),                              \
         FIELD(TEXT, "state", "If blocked, fix the cause and repeat the request",              \
               .choices = states),                                                             \
-        FIELD(TEXT, "step", "What it is doing", .choices = steps),                            \
+        FIELD(TEXT, "step", "The user is hidden from replaced_rows on", .choices = steps),    \
         FIELD(BOOL, "whole_person", "False if it erases one distinct id", .column = "whole"), \
         FIELD(BOOL, "physical", "Whether it removes the bytes too"),                          \
         FIELD(INT, "ids", "Distinct ids that it searches for"),                               \
@@ -239,8 +241,9 @@ static const struct field request_input[] = {
           .operand = true),
     FIELD(TEXT, "by", "With distinct_id, the person's other ids stay; person_id takes only a UUID",
           .choices = kinds, .fallback = "user"),
-    FIELD(BOOL, "physical", "Also remove the bytes from ClickHouse's and SQLite's files",
-          .optional = true),
+    FIELD(BOOL, "physical",
+          "Also remove the bytes from ClickHouse's and SQLite's files; the default",
+          .optional = true, .nullable = true),
     REASON_FIELD(.in = IN_BODY),
     {0}};
 

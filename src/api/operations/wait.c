@@ -12,6 +12,7 @@
 #include "events/parts/guard.h"
 #include "events/parts/inventory.h"
 #include "os/os.h"
+#include "store/mutations/user_erasure.h"
 #include "store/queue/delivered.h"
 #include "store/sql.h"
 #include "worker/job.h"
@@ -28,6 +29,10 @@
 #define MUTATIONS(state)                                                 \
     OWN("mutation_outbox JOIN mutation_audit USING (revision, project)") \
     " AND (revision <= ?1 OR applied_ms IS NOT NULL) AND state " state
+#define ERASURES(step)   \
+    OWN("user_erasures") \
+    " AND (id <= ?1 OR subject = zeroblob(16)) AND finished_ms = 0 AND step " step
+#define LAST_ERASURE  "SELECT max(id) FROM user_erasures"
 #define LAST_EVENT    "SELECT max(id) FROM events"
 #define LAST_MUTATION "SELECT max(revision) FROM mutation_outbox"
 
@@ -51,9 +56,10 @@ static const struct backlog {
      "projects WHERE ?2 IN ('', name) AND " PERSONS_ARE_SUSPECT, JOB_PERSONS, NULL},
     {"days to search for erased users", "SELECT 0",
      OWN("delivered_days INDEXED BY delivered_suspect") " AND suspect > 0", JOB_RECONCILE, NULL},
-    {"erasures", "SELECT max(id) FROM user_erasures",
-     OWN("user_erasures") " AND (id <= ?1 OR subject = zeroblob(16)) AND finished_ms = 0",
-     JOB_ERASURES, NULL},
+    {"erasures", LAST_ERASURE, ERASURES("< " STEP_ROWS), JOB_ERASURES, NULL},
+    /* An external ClickHouse removes the replaced parts by itself, minutes later. */
+    {"physical erasures", LAST_ERASURE, ERASURES(">= " STEP_ROWS " AND step <> " STEP_LIFETIME),
+     JOB_ERASURE_PASSES, NULL},
     {"project deletions", "SELECT max(requested_ms) FROM project_deletions",
      OWN("project_deletions") " AND requested_ms <= ?1 AND finished_ms IS NULL", JOB_DELETIONS,
      NULL},
@@ -186,7 +192,9 @@ static bool is_blocked(const struct wait *w)
     while (i < BACKLOGS && w->counts[i] == 0) {
         i++;
     }
-    return i < BACKLOGS && backlogs[i].job == JOB_ERASURES && guard_has_lost_events();
+    return i < BACKLOGS &&
+           (backlogs[i].job == JOB_ERASURES || backlogs[i].job == JOB_ERASURE_PASSES) &&
+           guard_has_lost_events();
 }
 
 static void poll_slice(void *ctx, struct http_body *body)

@@ -29,6 +29,8 @@ const TONES = {
   blocked: 'bad',
 };
 
+const HIDDEN_STEPS = ['replaced_rows', 'replaced_parts', 'free_pages', 'database'];
+
 /** @param {string} project */
 const erasuresPath = (project) => `${projectPath(project)}/user-erasures`;
 
@@ -61,7 +63,7 @@ export function erasePerson(project, person, name) {
       `This deletes the profile and all events of ${count(person.distinct_ids.length, 'ID')}. It cannot be undone.`,
     ),
     textField('Reason, kept permanently: leave out personal data (optional)', 'reason'),
-    checkbox('Also remove the bytes from the database files, which takes longer', 'physical'),
+    checkbox('Also remove the bytes from the database files, which takes longer', 'physical', true),
   );
 }
 
@@ -75,6 +77,12 @@ export const erasureReport = (signal, project, id) =>
       { title: `Erasure ${erasure.erasure_id}`, actions: stateBadge(erasure) },
       div(
         'padded',
+        HIDDEN_STEPS.includes(erasure.step) &&
+          h(
+            'p',
+            { role: 'status' },
+            'The person is hidden from all queries. You can close this page: the server goes on to remove the bytes, which can take minutes.',
+          ),
         facts({
           Step: erasure.state !== 'done' && words(erasure.step),
           'Waiting for': erasure.waiting_for,

@@ -15,12 +15,11 @@
 #include "os/os.h"
 #include "store/disk_reserve.h"
 
-#define POLL_MS_MIN          100u
-#define POLL_MS_MAX          30000u
-#define INSERTS_POLL_MS      500u
-#define STALL_NS             (600 * NS_PER_S) /* without a fall in the count */
-#define CONFIRM_MS           30000
-#define CONFIRM_PAUSE_MAX_NS (1800 * NS_PER_S)
+#define POLL_MS_MIN     100u
+#define POLL_MS_MAX     30000u
+#define INSERTS_POLL_MS 500u
+#define STALL_NS        (600 * NS_PER_S) /* without a fall in the count */
+#define CONFIRM_MS      30000
 
 static struct deleter_shard *shard_of(const struct job *job)
 {
@@ -221,41 +220,29 @@ static int delete_from(struct job *job, const struct deletion *deletion, const c
 }
 
 /* A count covers one replica. Each replica runs mutations in order, so one more that waits for all
- * of them proves the rest. A failed attempt stays in every replica's queue, which ClickHouse
- * limits, so the pause between attempts doubles. */
+ * of them proves the rest. An erasure's last condition matches no row, so it can be withdrawn. */
 static int confirm_on_replicas(struct job *job, const struct deletion *deletion, struct err *e)
 {
-    struct deleter_shard *d = shard_of(job);
+    struct replica_wait *wait = &shard_of(job)->wait;
     struct script *s = job->clickhouse;
+    int r = replica_wait_begin(wait, s, deletion->request.reason == REMOVAL_ERASURE, e);
 
-    if (os_clock_mono_ns() >= d->next_confirmation_ns) {
-        int r = 0;
-
-        for (const char *const *table = deletion->tables; r == 0 && *table != NULL; table++) {
-            struct buf condition;
-
-            r = put_condition(deletion, *table, &condition, e);
-            s->timeout_ms = CONFIRM_MS;
-            r = r != 0 ? r : send_delete(s, deletion, *table, &condition, 0, e);
-            s->timeout_ms = 0;
-            buf_free(&condition);
-        }
-        if (r == 0 || s->hold != HOLD_NONE) {
-            d->failing_since_ns = 0;
-            return r;
-        }
-        uint64_t now_ns = os_clock_mono_ns();
-        if (d->failing_since_ns == 0) {
-            d->failing_since_ns = now_ns;
-        }
-        d->next_confirmation_ns = now_ns + MIN(now_ns - d->failing_since_ns, CONFIRM_PAUSE_MAX_NS);
-        d->failure[0] = '\0';
-        if (s->result.verdict != SINK_UNKNOWN) { /* a timeout would read as a network failure */
-            (void)snprintf(d->failure, sizeof d->failure, ": %.97s", e->text);
-        }
-        script_recover(s); /* this is no outage */
+    if (r != 0) {
+        return r;
     }
-    return err_set(e, ERR_ENGINE_UNAVAILABLE, REPLICAS_UNFINISHED "%s", d->failure);
+    for (const char *const *table = deletion->tables; r == 0 && *table != NULL; table++) {
+        struct buf condition;
+
+        r = put_condition(deletion, *table, &condition, e);
+        s->timeout_ms = CONFIRM_MS;
+        r = r != 0 ? r : send_delete(s, deletion, *table, &condition, 0, e);
+        s->timeout_ms = 0;
+        buf_free(&condition);
+    }
+    if (r == 0) {
+        *wait = (struct replica_wait){0};
+    }
+    return r == 0 ? 0 : replica_wait_fail(wait, s, e);
 }
 
 static int delete_on_shard(struct job *job, const struct deletion *deletion, struct err *e)

@@ -2,6 +2,7 @@
 #ifndef CLEANUP_DELETER_H
 #define CLEANUP_DELETER_H
 
+#include "events/cleanup/replica_wait.h"
 #include "events/table/removal.h"
 #include "worker/job.h"
 
@@ -30,10 +31,8 @@ struct deleter {
         int64_t rows;
         unsigned generation; /* of events_v2 */
         uint64_t sent_ns, progress_ns, patience_ns;
-        /* Whether there are replicas that have yet to confirm; since when they fail to, and why. */
-        bool replicated, unconfirmed;
-        uint64_t failing_since_ns, next_confirmation_ns;
-        char failure[100];
+        bool replicated, unconfirmed; /* there are replicas, and they have yet to confirm */
+        struct replica_wait wait;
     } shard[SHARDS_MAX];
 };
 

@@ -4,7 +4,9 @@
 
 #include <errno.h>
 #include <stdio.h>
+#include <sys/param.h>
 
+#include "base/text.h"
 #include "events/cleanup/deleter.h"
 #include "events/engine/cold.h"
 #include "events/parts/guard.h"
@@ -22,9 +24,10 @@
 /* ---- rows ---- */
 
 struct search {
-    struct script *script;
+    struct job *job;
     const struct user_erasure *erasure;
-    int64_t began_ms;
+    struct erasure_purge *purge;
+    struct buf project; /* the condition */
 };
 
 /* Selects deleted events that still have content in the table. Later deletions are left out, so
@@ -32,17 +35,20 @@ struct search {
 static int find_hidden(void *ctx, const char *table, struct buf *condition, struct err *e)
 {
     const struct search *search = ctx;
-    struct script *s = search->script;
+    struct script *s = search->job->clickhouse;
+    int64_t merged = search->purge->merged_revision;
     size_t count = 0;
 
     script_run(s,
                "SELECT DISTINCT uuid FROM " EVENTS_DATABASE ".%s WHERE %s AND uuid IN"
                " (SELECT uuid FROM " TABLE_NAME " WHERE is_deleted = 1 AND project = %s"
-               " AND (revision <= %lld OR toUnixTimestamp64Milli(corrected_at) <= %lld))"
+               " AND (revision <= %lld OR toUnixTimestamp64Milli(corrected_at) <= %lld)"
+               " AND revision <= %lld)"
                " LIMIT " UUIDS_PER_STATEMENT " SETTINGS final = 0",
                table, script_embed(s, condition),
                script_quote(s, slice_cstr(search->erasure->project_name)),
-               (long long)search->erasure->revision, (long long)search->began_ms);
+               (long long)search->erasure->revision, (long long)search->purge->began_ms,
+               (long long)(merged != 0 ? merged : INT64_MAX));
     if (s->failed && strcmp(table, EVENTS_TABLE) != 0) {
         (void)script_allow(s, CODE_UNKNOWN_TABLE);
     }
@@ -78,31 +84,106 @@ static int merge(struct script *s, const char *table, struct err *e)
     return script_error(s, "cannot merge the person tables: ", e);
 }
 
+/* With a cold tier, any mutation copies every part. A merge of one day leaves only the tombstones,
+ * and touches no other day. The deleter then finds nothing, or removes what a merge could not. It
+ * leaves the rows under later tombstones to their own pass. */
+static int merge_days(struct search *search, struct err *e)
+{
+    struct script *s = search->job->clickhouse;
+    struct buf days = {0};
+
+    if (!s->target->embedded || os_is_missing(search->job->env->data, "engine/" COLD_ID_FILE)) {
+        return 0;
+    }
+    int64_t revision = script_count(s,
+                                    "SELECT max(revision) AS n FROM " TABLE_NAME
+                                    " WHERE %s AND is_deleted = 1" READ_SETTINGS,
+                                    script_embed(s, &search->project));
+    search->purge->merged_revision = MAX(revision, search->erasure->revision);
+    const char *project = script_embed(s, &search->project);
+    script_run(s,
+               "SELECT DISTINCT toUInt32(_partition_id) AS day FROM " TABLE_NAME
+               " WHERE %s AND " HAS_CONTENT " AND uuid IN (SELECT uuid FROM " TABLE_NAME
+               " WHERE %s AND is_deleted = 1) SETTINGS final = 0",
+               project, project);
+    script_take_output(s, &days);
+    s->timeout_ms = SCRIPT_SLOW_MS;
+    for (struct slice rows = buf_slice(&days), row; statement_next_row(&rows, &row);) {
+        script_run(s,
+                   "OPTIMIZE TABLE " TABLE_NAME
+                   " PARTITION ID '%lld' FINAL SETTINGS optimize_skip_merged_partitions = 0",
+                   (long long)statement_number(row, "day"));
+    }
+    s->timeout_ms = 0;
+    buf_free(&days);
+    return script_error(s, "cannot merge the days with deleted events: ", e);
+}
+
+static int delete_events(struct search *search, struct err *e)
+{
+    static const char *const tables[] = {EVENT_TABLES, NULL};
+    struct buf condition = {.failed = search->project.failed};
+
+    buf_put_slice(&condition, buf_slice(&search->project));
+    buf_put_cstr(&condition, " AND " HAS_CONTENT);
+    const struct deletion deletion = {
+        {REMOVAL_ERASURE, search->erasure->id}, tables, &condition, find_hidden, .ctx = search};
+    int r = deleter_run(search->job, &deletion, e);
+    buf_free(&condition);
+    return r;
+}
+
+static int repair_sessions(struct search *search, struct err *e)
+{
+    return session_table_repair(search->job, &search->project, false, e);
+}
+
+static int purge_visits(struct search *search, struct err *e)
+{
+    return visit_table_purge(search->job, search->erasure->project_name, e);
+}
+
+static int merge_persons(struct search *search, struct err *e)
+{
+    struct script *s = search->job->clickhouse;
+    int r = 0;
+
+    FOR_EACH_SHARD (s, r == 0) {
+        (void)script_require_adopted(s); /* this also finds out whether there are replicas */
+        r = merge(s, PERSONS_TABLE, e);
+        r = r != 0 ? r : merge(s, PERSON_IDS_TABLE, e);
+    }
+    return r;
+}
+
+/* The deleter paces its own attempts, and leaves no failed script behind. */
+static bool awaited_replica(const struct script *s)
+{
+    return s->failed && (s->result.code == CODE_UNFINISHED ||
+                         text_has(slice_cstr(s->result.text), REPLICAS_UNFINISHED));
+}
+
 int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct user_erasure *x,
                        struct err *e)
 {
-    static const char *const tables[] = {EVENT_TABLES, NULL};
-    struct buf condition = {0};
+    static int (*const stages[])(struct search *, struct err *) = {
+        merge_days, delete_events, repair_sessions, purge_visits, merge_persons};
+    struct search search = {job, x, p, {0}};
+    int r = replica_wait_begin(&p->wait, job->clickhouse, true, e);
 
     p->began_ms = p->began_ms != 0 ? p->began_ms : (int64_t)os_clock_real_ms();
-    struct search search = {job->clickhouse, x, p->began_ms};
-    buf_put_cstr(&condition, "project = ");
-    statement_put_string(&condition, slice_cstr(x->project_name));
-    size_t project_only = condition.len;
-    buf_put_cstr(&condition, " AND " HAS_CONTENT);
-    int r =
-        deleter_run(job,
-                    &(struct deletion){
-                        {REMOVAL_ERASURE, x->id}, tables, &condition, find_hidden, .ctx = &search},
-                    e);
-    condition.len = project_only;
-    r = r != 0 ? r : session_table_repair(job, &condition, false, e);
-    r = r != 0 ? r : visit_table_purge(job, x->project_name, e);
-    buf_free(&condition);
-    FOR_EACH_SHARD (job->clickhouse, r == 0) {
-        r = merge(job->clickhouse, PERSONS_TABLE, e);
-        r = r != 0 ? r : merge(job->clickhouse, PERSON_IDS_TABLE, e);
+    buf_put_cstr(&search.project, "project = ");
+    statement_put_string(&search.project, slice_cstr(x->project_name));
+    while (r == 0 && p->stage < sizeof stages / sizeof *stages) {
+        r = stages[p->stage](&search, e);
+        if (r == 0) {
+            p->stage++;
+            p->wait = (struct replica_wait){0};
+        } else if (r < 0 && awaited_replica(job->clickhouse)) {
+            r = replica_wait_fail(&p->wait, job->clickhouse, e);
+        }
     }
+    buf_free(&search.project);
     return r;
 }
 
@@ -192,26 +273,41 @@ static bool any_part_remains(const char *data, const struct buf *replaced)
     return false;
 }
 
-static int await_external(struct script *s, struct erasure_purge *p, struct err *e)
+int erasure_oldest_replaced(struct script *s, int64_t *oldest_s, struct err *e)
 {
-    int64_t *replaced_s = &p->replaced_s[shard_index(s->target)];
+    *oldest_s = INT64_MAX;
+    FOR_EACH_SHARD (s, !s->failed) {
+        int64_t parts = script_count(
+            s, "SELECT count() AS n, min(toUnixTimestamp(remove_time)) AS oldest FROM system.parts"
+               " WHERE NOT active AND database = '" EVENTS_DATABASE "' AND table IN ('" EVENTS_TABLE
+               "', '" NEXT_TABLE "', '" RETIRED_TABLE "', '" SORTED_TABLE "', '" REPLACED_TABLE
+               "', '" PERSONS_TABLE "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE "')");
 
-    if (*replaced_s == 0) {
-        *replaced_s = script_count(s, "SELECT toUnixTimestamp(now()) AS n");
-        p->listed = !s->failed;
+        if (parts != 0) {
+            *oldest_s = MIN(*oldest_s, script_column(s, "oldest"));
+        }
     }
-    int64_t parts = script_count(
-        s,
-        "SELECT count() AS n FROM system.parts WHERE NOT active AND database = '" EVENTS_DATABASE
-        "' AND table IN ('" EVENTS_TABLE "', '" NEXT_TABLE "', '" RETIRED_TABLE "', '" SORTED_TABLE
-        "', '" REPLACED_TABLE "', '" PERSONS_TABLE "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE
-        "') AND toUnixTimestamp(remove_time) <= %lld",
-        (long long)*replaced_s);
-    return parts != 0 ? JOB_AGAIN : script_error(s, "system.parts: ", e);
+    return script_error(s, "system.parts: ", e);
 }
 
-int erasure_purge_parts(struct job *job, struct erasure_purge *p, struct err *e)
+/* The latest of the shards' clocks, since a later time only waits for more parts. */
+static int read_clock(struct script *s, int64_t *now_s, struct err *e)
 {
+    FOR_EACH_SHARD (s, !s->failed) {
+        int64_t own_s = script_count(s, "SELECT toUnixTimestamp(now()) AS n");
+
+        if (own_s == 0) {
+            script_fail(s, "ClickHouse did not return its time");
+        }
+        *now_s = MAX(*now_s, own_s);
+    }
+    return script_error(s, "", e);
+}
+
+int erasure_purge_parts(struct job *job, struct erasure_purge *p, int64_t *replaced_s,
+                        struct err *e)
+{
+    *replaced_s = 0;
     for (size_t i = 0; !p->listed && i < sizeof copies / sizeof *copies; i++) {
         int r = remove_copy(job, &copies[i], e);
         if (r != 0) {
@@ -219,14 +315,7 @@ int erasure_purge_parts(struct job *job, struct erasure_purge *p, struct err *e)
         }
     }
     if (!job->clickhouse->target->embedded) {
-        int r = 0;
-
-        FOR_EACH_SHARD (job->clickhouse, r >= 0) {
-            int left = await_external(job->clickhouse, p, e);
-
-            r = left != 0 ? left : r;
-        }
-        return r;
+        return read_clock(job->clickhouse, replaced_s, e);
     }
     if (!p->listed && list_replaced(job->env->data, &job->kept, e) != 0) {
         return e->code;

@@ -12,7 +12,7 @@
 #include "json/read.h"
 
 #define INSERT_SETTINGS "input_format_skip_unknown_fields=0&max_partitions_per_insert_block=0"
-#define ALL_REPLICAS_MS 120000u
+#define ALL_REPLICAS_MS 30000u
 
 /* A replica can only be told to catch up where it is reached by its URL. A statement on all shards
  * refuses one that has lacked a part for a second, so it waits until the confirmed parts are that

@@ -97,7 +97,7 @@ void script_unlock(pthread_rwlock_t *lock);
 /* Finds a replica that has all rows of `tables`, a list for FROM, and keeps the following
  * statements there. Does nothing unless an earlier statement has found the tables replicated. */
 void script_keep_replica(struct script *s, const char *tables);
-/* Waits until every replica has the table's parts and has run its mutations. After two minutes,
+/* Waits until every replica has the table's parts and has run its mutations. After 30 seconds,
  * the script fails with REPLICAS_UNFINISHED. */
 void script_await_replicas(struct script *s, const char *table);
 /* Stops the inserts into events_v2, for statements on these tables. Delivery must not wait for a

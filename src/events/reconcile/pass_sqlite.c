@@ -1,6 +1,7 @@
 /* Runs the statements of pass_sqlite.sql, and turns their rows into input for ClickHouse. */
 #include "events/reconcile/pass.h"
 #include "store/mutations/suppression.h"
+#include "store/mutations/user_erasure.h"
 #include "store/restore/review.h"
 #include "store/sql_parts.h"
 
@@ -12,7 +13,7 @@ int pass_each(struct sqlite3 *db, const char *sql, const struct sql_arg *args, s
     const struct sql_value *values = SQL_VALUES(
         {"has expired", .sql = DAY_HAS_EXPIRED}, {"restored", .sql = RESTORED_US},
         {"is newest", .sql = MUTATION_IS_NEWEST}, {"is live", .sql = PROJECT_IS_LIVE("project")},
-        {"erased ID", .sql = SUPPRESSED_ID},
+        {"erased ID", .sql = SUPPRESSED_ID}, {"awaiting replaced parts", .sql = STEP_LIFETIME},
         {"physically erased ID", .sql = SUPPRESSED_PHYSICALLY});
 
     return sql_parts_each(db, &(struct sql_scope){pass_sqlite_sql, values, NULL}, sql, args, fn,

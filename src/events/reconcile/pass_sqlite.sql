@@ -132,7 +132,7 @@ WHERE suspect > {{checked}} AND project > :after AND {{is live}}
 -- A physical erasure removes the rows that tombstones hide, so those must have been sent again.
 -- name: project with suspect erasures
 {{suspect days}} AND suspect = {{check erasures}}
-  AND project NOT IN (SELECT project FROM user_erasures WHERE finished_ms = 0)
+  AND project NOT IN (SELECT project FROM user_erasures WHERE finished_ms = 0 AND step <> {{awaiting replaced parts}})
   AND project NOT IN (SELECT project FROM {{resent deletions}})
 GROUP BY project ORDER BY project LIMIT 1
 

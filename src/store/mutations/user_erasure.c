@@ -24,6 +24,7 @@ SQL_FILE(user_erasure_sql, "src/store/mutations/user_erasure.sql");
 static const struct sql_value values[] = {
     {"unsearched", .sql = UNSEARCHED},
     {"in group", .sql = IN_GROUP},
+    {"first physical step", .sql = STEP_ROWS},
     {"erased ID", .sql = SUPPRESSED_ID},
     {"restored", .sql = RESTORED_US},
     {"is live", .sql = PROJECT_IS_LIVE("project")},
@@ -65,7 +66,7 @@ static int read_erasure(void *ctx, struct sqlite3_stmt *row, struct err *e)
         x.count[i] = sqlite3_column_int64(row, column++);
     }
     int64_t step = sqlite3_column_int64(row, column++);
-    if (step < 0 || step > ERASURE_DONE || (step == ERASURE_DONE) != (x.finished_ms != 0)) {
+    if (step < 0 || step > ERASURE_LIFETIME || (step == ERASURE_DONE) != (x.finished_ms != 0)) {
         return err_set(e, ERR_CORRUPT, STORE_FILE ": erasure %lld is damaged", (long long)x.id);
     }
     x.step = (enum erasure_step)step;
@@ -97,13 +98,21 @@ static int copy_erasure(void *out, const struct user_erasure *x, struct slice pl
     return 1;
 }
 
-int user_erasure_next(struct sqlite3 *db, int64_t after, struct user_erasure *out, struct err *e)
+int user_erasure_read(struct sqlite3 *db, int64_t project, int64_t id, struct user_erasure *out,
+                      struct err *e)
+{
+    return user_erasure_each(db, project, id, copy_erasure, out, e);
+}
+
+int user_erasure_next(struct sqlite3 *db, struct erasure_steps steps, int64_t after,
+                      struct user_erasure *out, struct err *e)
 {
     out->id = 0;
     return sql_each(db,
-                    SELECT_ERASURE " WHERE finished_ms = 0 AND id > ?1"
+                    SELECT_ERASURE " WHERE finished_ms = 0 AND id > ?1 AND step BETWEEN ?2 AND ?3"
                                    " AND " PROJECT_IS_LIVE("project") " ORDER BY id",
-                    SQL_ARGS(SQL_INT(after)), read_erasure, &(struct visit){copy_erasure, out}, e);
+                    SQL_ARGS(SQL_INT(after), SQL_INT(steps.first), SQL_INT(steps.last)),
+                    read_erasure, &(struct visit){copy_erasure, out}, e);
 }
 
 struct group {
@@ -445,7 +454,7 @@ static int open_row(struct store *s, struct user_erasure *x, const struct uuid *
                               found, e);
 
     if (r == 0 && found[SAME_REQUEST] == 0 && found[UNFINISHED] >= USER_ERASURES_OPEN_MAX) {
-        return err_set(e, ERR_OVERLOADED, "%d erasures are unfinished; retry later",
+        return err_set(e, ERR_OVERLOADED, "%d erasures have yet to hide their users; retry later",
                        USER_ERASURES_OPEN_MAX);
     }
     const struct sql_arg *row =
@@ -458,7 +467,7 @@ static int open_row(struct store *s, struct user_erasure *x, const struct uuid *
             ? r
             : sql_run(db, "UPDATE user_erasure_ids SET search = " UNSEARCHED " WHERE erasure = ?1",
                       SQL_ARGS(SQL_INT(x->id)), e);
-    return r != 0 ? r : user_erasure_each(db, x->project, x->id, copy_erasure, x, e);
+    return r != 0 ? r : user_erasure_read(db, x->project, x->id, x, e);
 }
 
 int user_erasure_request(struct store *s, struct user_erasure *x, const struct erase_ids *ids,

@@ -10,7 +10,7 @@
 #include "store/persons/persons.h"
 #include "store/projects/control.h"
 
-#define USER_ERASURES_OPEN_MAX 1000 /* of a project */
+#define USER_ERASURES_OPEN_MAX 1000 /* of a project, that are not hidden yet */
 #define ERASURE_REASON_MAX     1000
 
 #define SCHEMA_USER_ERASURES                                                                     \
@@ -36,7 +36,8 @@
     "CREATE TABLE erasure_filler(id INTEGER PRIMARY KEY, project INTEGER NOT NULL,"              \
     " zeros BLOB NOT NULL) STRICT;"
 
-/* The values are stored. jobs/user_erasures.c runs the steps. */
+/* The values are stored. jobs/user_erasures.c runs the steps that hide the user, and
+ * jobs/erasure_passes.c the others. */
 enum erasure_step {
     /* These four search, and repeat for each group of ids. Events only move towards ClickHouse, so
      * searching it last misses none. The person is deleted after the last group. */
@@ -50,11 +51,24 @@ enum erasure_step {
 
     /* Only a physical erasure goes on to remove the bytes. */
     ERASURE_ROWS,       /* has ClickHouse rewrite its parts without the hidden rows */
-    ERASURE_PARTS,      /* waits until the replaced parts are gone */
+    ERASURE_PARTS,      /* waits until the embedded engine's replaced parts are gone */
     ERASURE_FREE_PAGES, /* overwrites SQLite's free pages, by filling them with zeros */
     ERASURE_DATABASE,   /* frees those pages again, and empties the write-ahead log */
 
-    ERASURE_DONE
+    ERASURE_DONE,
+
+    /* Precedes ERASURE_DONE on an external ClickHouse: waits until its replaced parts are gone. */
+    ERASURE_LIFETIME
+};
+
+/* For statements. */
+#define STEP_ROWS     "5"
+#define STEP_LIFETIME "10"
+_Static_assert(ERASURE_ROWS == 5 && ERASURE_LIFETIME == 10, "statements have these numbers");
+
+/* A range, which includes both. */
+struct erasure_steps {
+    enum erasure_step first, last;
 };
 
 /* In the order of the columns. */
@@ -75,8 +89,8 @@ struct user_erasure {
     int64_t id, project, requested_ms, finished_ms;
     int64_t version;        /* rises when the request is repeated */
     int64_t revision;       /* it waits for the project's deletions up to this one */
-    int64_t after;          /* the position of the search in SQLite */
-    struct uuid after_uuid; /* and in ClickHouse */
+    int64_t after;          /* the position of the search in SQLite; then see erasure_pass.c */
+    struct uuid after_uuid; /* the position in ClickHouse */
     int64_t count[ERASED_COUNTS];
     enum erasure_step step;
     bool whole, physical;
@@ -97,9 +111,11 @@ typedef int user_erasure_fn(void *ctx, const struct user_erasure *x, struct slic
                             struct err *e);
 int user_erasure_each(struct sqlite3 *db, int64_t project, int64_t first, user_erasure_fn *fn,
                       void *ctx, struct err *e) MUST_CHECK;
-/* The next unfinished erasure of a live project. out->id is 0 if there is none. */
-int user_erasure_next(struct sqlite3 *db, int64_t after, struct user_erasure *out,
+int user_erasure_read(struct sqlite3 *db, int64_t project, int64_t id, struct user_erasure *out,
                       struct err *e) MUST_CHECK;
+/* The next unfinished erasure of a live project at these steps. out->id is 0 if there is none. */
+int user_erasure_next(struct sqlite3 *db, struct erasure_steps steps, int64_t after,
+                      struct user_erasure *out, struct err *e) MUST_CHECK;
 /* Copies the ids that are being searched for. */
 int user_erasure_group(struct sqlite3 *db, const struct user_erasure *x, struct arena *arena,
                        struct erase_ids *out, struct err *e) MUST_CHECK;
@@ -114,7 +130,7 @@ int user_erasure_backlog(struct sqlite3 *db, const struct user_erasure *x,
 /* ---- inside a store job ---- */
 
 /* Stores the request in x, or starts an unfinished one with the same subject again, and sets x->id.
- * `person` is NULL or the hash of one more root. ERR_OVERLOADED: too many are unfinished. */
+ * `person` is NULL or the hash of one more root. ERR_OVERLOADED: too many are not hidden. */
 int user_erasure_request(struct store *s, struct user_erasure *x, const struct erase_ids *ids,
                          const struct uuid *person, struct err *e) MUST_CHECK;
 /* ERR_GONE if the request was repeated, or its project deleted, since x was read. */

@@ -4,8 +4,9 @@
 -- ---- The job's row ----
 
 -- The + has SQLite use the index of unfinished erasures, instead of reading all of the project's.
+-- Hidden users do not count, or a stalled physical pass would refuse new erasures.
 -- name: count unfinished
-SELECT count(*) AS unfinished,
+SELECT count(*) FILTER (WHERE step < {{first physical step}}) AS unfinished,
   max(id) FILTER (WHERE subject = :subject AND whole = :whole) AS same_request
 FROM user_erasures WHERE finished_ms = 0 AND +project = :project
 

@@ -6,12 +6,13 @@
 #include "store/mutations/suppression.h"
 #include "store/mutations/user_erasure.h"
 
-_Static_assert(ERASURE_DONE == 9, "VERIFY_USER_ERASURES has the number of the last step");
+_Static_assert(ERASURE_DONE == 9 && ERASURE_LIFETIME == 10,
+               "VERIFY_USER_ERASURES has these numbers");
 
 #define VERIFY_USER_ERASURES                                                       \
     "SELECT id, 0, 'erasure ' || id || ': ' || CASE"                               \
     " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'" \
-    " WHEN step NOT BETWEEN 0 AND 9 OR (step = 9) <> (finished_ms <> 0)"           \
+    " WHEN step NOT BETWEEN 0 AND 10 OR (step = 9) <> (finished_ms <> 0)"          \
     "  THEN 'its step is invalid'"                                                 \
     " WHEN finished_ms <> 0 AND length(subject) <> 0"                              \
     "  THEN 'it is finished but still has its subject'"                            \

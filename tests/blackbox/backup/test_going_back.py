@@ -82,7 +82,7 @@ class Shop(Persons):
         self.delete(self.old["deleted"])
         self.server.settle()
         self.expire()
-        self.run("person", "erase", self.name, ANN, "--yes")
+        self.run("person", "erase", self.name, ANN, "--no-physical", "--yes")
         self.run("person", "erase", self.name, EVE, "--physical", "--yes")
 
 
@@ -171,7 +171,7 @@ def test_a_recovery_builds_persons_and_reports_queued_events_and_keys(shop):
         for _ in range(3):
             shop.send(*(event("o'queued\\") for _ in range(500)), event(EVE))
         shop.run("backup", *shop.place)
-    shop.run("person", "erase", shop.name, EVE, "--yes")
+    shop.run("person", "erase", shop.name, EVE, "--no-physical", "--yes")
     output = shop.recover("--into", shop.name, "--yes")  # The queued events were delivered since.
     assert "not recovered" not in output and "key create" not in output
 
@@ -182,7 +182,7 @@ def test_a_recovery_builds_persons_and_reports_queued_events_and_keys(shop):
     [command] = [line.split("run: tallyman ")[1] for line in output.splitlines() if "key create" in line]
     shop.run(*command.split())
     shop.send(event("newer"))
-    shop.run("person", "erase", shop.name, ANN, "--yes")
+    shop.run("person", "erase", shop.name, ANN, "--no-physical", "--yes")
     assert shop.users() == ["bob", "bob", "deleted", "fixed", "newer"]
 
     [database] = shop.place[0].glob("*/tallyman.sqlite")
@@ -211,7 +211,7 @@ def test_recovery_into_an_external_clickhouse(shop, clickhouse):
     shop.run("sinks", "resume")
     before = [row for row in shop.rows() if row["distinct_id"] != EVE]
     shop.expire()
-    shop.run("person", "erase", shop.name, EVE, "--yes")
+    shop.run("person", "erase", shop.name, EVE, "--no-physical", "--yes")
     shop.run("event-retention", "clear", shop.name)
     assert "5 events to recover, 1 already there, 1 erased" in shop.recover("--yes")
     assert len(shop.users()) == 6 and shop.rows() == before
@@ -308,11 +308,11 @@ def test_a_restore_undoes_erasures_from_a_given_time(shop, workdir):
     leaked = shop.key("events:read")
     shop.server.append(personal("a"), unix=True)
     shop.run("backup", *shop.place, "--keep", 3)
-    shop.run("person", "erase", shop.name, EVE, "--yes")
+    shop.run("person", "erase", shop.name, EVE, "--no-physical", "--yes")
     shop.run("backup", *shop.place)
     leak = json.loads(run("restore", *shop.place, "--list", "--json").stdout.splitlines()[0])["made_at"]
     shop.delete(shop.old["deleted"])
-    shop.run("person", "erase", shop.name, ANN, "--yes")
+    shop.run("person", "erase", shop.name, ANN, "--no-physical", "--yes")
     shop.run("erase", "--source", "test", "--record-key", "kim", "--yes")
     shop.run("key", "revoke", shop.name, shop.request("GET", "keys").json["keys"][-1]["id"], "--yes")
     shop.run("backup", *shop.place)

@@ -61,7 +61,7 @@ def test_a_staging_copy_removes_nothing_from_production(start, clickhouse, workd
     staging.cli("sinks", "resume", check=0)
     staging.cli("engine", "accept-loss", "--yes", check=0)
     staging.cli("project", "delete", "shop", "--reviewed", "--yes", "--wait", str(HANG_SECONDS), check=0)
-    blog.cli("erase", "ann", "--yes")
+    blog.cli("erase", "ann", "--no-physical", "--yes")
     blog.delete(deleted["uuid"])
     staging.settle()
 
@@ -88,7 +88,7 @@ def test_a_backup_of_a_staging_copy_removes_nothing_from_production(start, click
     site.deliver([event("ann")])
     site.server.cli("backup", "--keep", "2", workdir / "backup", check=0)
     restore("staging", "1", "eu")
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     site.server.cli("backup", "--keep", "2", workdir / "backup", check=0)
     restore("second staging", "2", "tallyman")
     assert "1 deleted or erased events" in reviews(site.server)[site.name]
@@ -119,7 +119,7 @@ def test_requests_wait_in_a_new_table_until_it_is_adopted(start, clickhouse):
     blog.deliver([event("eve")])
     blog.delete(deleted["uuid"])
     blog.change(corrected, distinct_id="fay")
-    blog.call("erase-user", "user-erasures", 202, {"user": "ann"})
+    blog.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": False})
     assert "sinks adopt" in server.cli("project", "delete", "shop", "--yes", "--wait", "90", check=1).stdout
     wait_for(lambda: "fay" in users(clickhouse, "eu"))
     assert users(clickhouse, "eu") == ["ann", "bob", "cat", "eve", "fay"]
@@ -143,7 +143,7 @@ def test_the_adoption_survives_a_misspelt_database_an_upgrade_and_a_new_url(star
     site.server = start(url=clickhouse.url.replace("127.0.0.1", "localhost"))
     assert "lacks 1 of" in site.server.cli("wait", check=1).stderr
     site.deliver(astray)
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     assert users(clickhouse) == ["bob", "cat"] and site.problems() == {}
 
 
@@ -168,7 +168,7 @@ def test_delivery_stops_once_any_connection_finds_another_table(start, clickhous
     site = Site(server := start())
     site.deliver([event("ann"), event("bob")])
     copy_table(clickhouse, "tallyman", "eu")
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     server.settle()  # or the check that follows an erasure finds the other table first
     clickhouse.sql(f"EXCHANGE TABLES {TABLE} AND eu.events_v2")
     assert "sinks adopt" in site.failure("GET", "event-retention/preview?days=1")
@@ -185,7 +185,7 @@ def test_replicas_share_an_adoption_and_may_apply_a_deletion_late(start, clickho
         replicas.create_tables()
         site = Site(server := start(url=replicas.url))
         site.deliver([event("ann"), event("bob"), event("cat")])
-        site.cli("erase", "cat", "--yes")
+        site.cli("erase", "cat", "--no-physical", "--yes")
         late.sql(f"SYSTEM STOP MERGES {TABLE}")
         replicas.everywhere(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'ann' SETTINGS mutations_sync = 0")
         wait_for(lambda: users(clickhouse) == ["bob"])

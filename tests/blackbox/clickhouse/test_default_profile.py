@@ -61,7 +61,7 @@ def test_results_are_the_embedded_engines_and_need_no_newer_setting():
         assert sites[0].call("get-traffic", "traffic", 200, PERIOD)["current"]["sessions"] > 40
         compare(sites, [*(("POST", kind, PERIOD | body) for kind, body in REPORTS), *queries(QUERIES),
                         ("GET", "schema", None), ("GET", "catalog?days=36500", None)])
-        external.cli("person", "erase", "shop", "user1", "--yes", check=0)
+        external.cli("person", "erase", "shop", "user1", "--no-physical", "--yes", check=0)
         external.cli("event-retention", "set", "shop", "--days", "1", "--yes", check=0)
         external.settle()
         external.cli("query-table", "verify", check=0)

@@ -82,20 +82,48 @@ def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas, t
     replicas.heal()
     replicas[2].stop_fetches(table)
     with replicas.only(replicas[0]):  # a replica does not lack what was inserted there
-        erasure = site.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": True})
+        erasure = site.call("erase-user", "user-erasures", 202, {"user": "ann"})
         wait_for(lambda: "not every replica" in site.problems().get("erasure_stalled", ""), site.problems)
         assert "status 0" not in site.problems()["erasure_stalled"]
-        if table == TABLE:  # otherwise each step of the next erasure waits for two minutes
-            following = site.call("erase-user", "user-erasures", 202, {"user": "bob", "physical": True})
-            path = f"user-erasures/{following['erasure_id']}"
-            wait_for(lambda: "another physical erasure" in (site.request("GET", path).json["waiting_for"] or ""))
-            assert "not every replica" in site.problems()["erasure_stalled"]
+        said = site.cli("erase", "bob", "--yes", "--timeout", "5", check=1).stderr
+        assert "the user is hidden from all queries" in said and replicas[2].name in said
+        replicas[1].sync()
+        current = f"SELECT count() FROM {TABLE} FINAL WHERE is_deleted = 0"
+        assert [each.sql(current) for each in replicas[:2]] == ["0", "0"]
         site.send(*views("cat"))
         wait_for(lambda: site.delivery()["pending"] == 0)
         assert site.request("GET", f"user-erasures/{erasure['erasure_id']}").json["state"] != "done"
     replicas[2].start_fetches()
     site.server.settle()
-    assert replicas.each(f"SELECT count() FROM {TABLE} WHERE distinct_id = 'ann'") == ["0"] * 3
+    assert replicas.each(f"SELECT count() FROM {TABLE} WHERE distinct_id IN ('ann', 'bob')") == ["0"] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["is dead", "does not mutate"])
+def test_a_pass_names_the_replica_and_leaves_no_pile_of_mutations(make_server, replicas, fault):
+    site = connect(make_server, replicas)
+    site.deliver(views("ann", "bob"))
+    site.server.settle()
+    replicas.heal()
+    current, _, faulty = replicas
+    faulty.kill() if fault == "is dead" else faulty.sql("SYSTEM STOP MERGES tallyman.persons_v1")
+    replicas.wait_for_balancer()
+    path = "user-erasures/" + site.call("erase-user", "user-erasures", 202, {"user": "ann"})["erasure_id"]
+    wait_for(lambda: f"replica {faulty.name} lags" in (site.request("GET", path).json["waiting_for"] or ""),
+             site.problems)
+    assert f"replica {faulty.name} lags" in wait_for(lambda: site.problems().get("erasure_stalled"))
+
+    def attempts():
+        return current.sql("SELECT table, mutation_id FROM system.mutations WHERE command NOT LIKE '%uuid IN%'")
+
+    seen = wait_for(attempts)
+    wait_for(lambda: attempts() not in ("", seen))
+    tables = [row.split()[0] for row in attempts().splitlines()]
+    assert len(tables) == len(set(tables))
+    faulty.start() if fault == "is dead" else faulty.sql("SYSTEM START MERGES tallyman.persons_v1")
+    replicas.heal()
+    site.server.settle()
+    assert replicas.each("SELECT count() FROM tallyman.persons_v1 WHERE properties LIKE '%ann%'") == ["0"] * 3
 
 
 def test_the_status_names_a_lag_of_all_replicas(make_server, replicas):

@@ -116,7 +116,7 @@ def test_only_a_physical_erasure_waits_for_a_lost_replica(site, replicas):
     for replica in replicas.servers:
         remove_old_parts_soon(replica)
     lost = replicas.lost = replicas.servers[1]
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     assert count(site) == 3
     erasure = site.call("erase-user", "user-erasures", 202, {"user": "bob", "physical": True})["erasure_id"]
 

@@ -280,7 +280,7 @@ def refused_tombstone(site, number):
         site.settle()
     finally:
         shard.sql(f"ALTER TABLE {TABLE} DROP CONSTRAINT c_test")
-        site.call("erase-user", "user-erasures", 202, {"user": "ann"})
+        site.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": False})
 
 
 @slow

@@ -119,7 +119,7 @@ def test_unfinished_work_continues_after_a_takeover(instance, make_server, workd
                                             else request.forward())
         assert refused.wait(HANG_SECONDS)
         a.cli("sinks", "pause", check=0)
-        erasure = shop.call("erase-user", "user-erasures", 202, {"user": "ann"})
+        erasure = shop.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": False})
         assert delete_project(doomed).status == 202
         wait_for(lambda: delete_project(doomed).json["step"] == "clickhouse")
         assert len(instance.compare(a, b)["events_held"]) >= 2
@@ -262,7 +262,7 @@ def test_an_erasure_names_the_copies_of_a_cluster_and_has_the_log_pruned(instanc
     for table in ("events_v2", "persons_v1", "person_ids_v1") if physical else ():
         clickhouse.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1")
     sent = int(instance.queue_row("events"))
-    report = shop.erase_user("ann", *["--physical"] * physical)
+    report = shop.erase_user("ann", physical=physical)
     assert places(report, "pending") == {"cluster_log": None}
     assert {"postgres_server", "other_nodes"} <= places(report, "kept").keys()
     assert first_entry() <= sent  # the last snapshot is too recent

@@ -186,7 +186,8 @@ class Shop:
             # This lookup must wait for the open transaction, like that of a person.
             self.cluster.request("DELETE", f"{API}/events/{event('nobody')['uuid']}?expected_revision=0", status=404)
             steps = [lambda: self.revoke(keys), lambda: self.sign_in(f"kept-{n}"), lambda: self.users.append(
-                self.cluster.request("POST", f"{API}/user-erasures", {"user": f"erased-{n}"}, status=202))]
+                self.cluster.request("POST", f"{API}/user-erasures", {"user": f"erased-{n}", "physical": False},
+                                     status=202))]
             for step in random.Random(n).sample(steps, 3):
                 step()
             latest = self.batches[-10:]

@@ -90,8 +90,8 @@ def test_persons_are_sent_again_although_the_pass_ends_early(server, workdir):
 def test_an_erasure_deletes_rows_whose_tombstones_are_lost(server):
     site = Site(server)
     site.deliver([event("ann"), event("ann")])
-    lose_parts([server], lambda: site.cli("erase", "ann", "--yes"))
-    site.cli("erase", "ann", "--yes")
+    lose_parts([server], lambda: site.cli("erase", "ann", "--no-physical", "--yes"))
+    site.cli("erase", "ann", "--no-physical", "--yes")
     assert visible(site) == []
     check_clean(site)
 
@@ -103,7 +103,7 @@ def test_rows_that_a_later_erasure_hides_have_not_returned(server):
     site.cli("erase", "ann", "--physical", "--yes")
     server.sql("SYSTEM STOP MERGES")
     site.deliver([event("ann")])
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     server.cli("engine", "check", check=0)
     assert [row["actor"] for row in site.request("GET", "user-erasures").json["erasures"]] == ["socket"] * 2
 
@@ -111,7 +111,7 @@ def test_rows_that_a_later_erasure_hides_have_not_returned(server):
 def test_events_from_after_an_erasure_can_be_resent(server):
     site, lost = Site(server), [event("ann")]
     site.deliver([event("ann")])
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     lose_parts([server], lambda: site.deliver(lost))
     check_loss(site, "lacks 1")
     assert uuids(site.deliver(lost)) == visible(site)
@@ -231,7 +231,7 @@ def test_rows_that_return_are_stored_once_and_stay_erased(server):
     kept, lost = site.deliver(users(20)), users(6)
     parts = lose_parts(externals(server) or [server], lambda: site.deliver([*lost, event("ann")]), "DETACH")
     check_loss(site, "lacks 7")
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     site.send(*lost[:2])
     check_loss(site, "lacks 5")
     for each, part in parts:

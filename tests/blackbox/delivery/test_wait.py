@@ -47,7 +47,7 @@ def test_everything_is_applied_when_it_returns(shop):
 
     shop.correct(fixed, {"event": "fixed"})
     shop.delete(deleted)
-    erasure = shop.call("erase-user", "user-erasures", 202, {"user": "bob"})["erasure_id"]
+    erasure = shop.call("erase-user", "user-erasures", 202, {"user": "bob", "physical": False})["erasure_id"]
     assert gone.request("DELETE", f"/api/v1/projects/{gone.name}").status == 202
     assert shop.call("wait", "/api/v1/wait", 200, {})["waited_ms"] >= 0
     assert [row["event"] for row in shop.rows("event", f"(SELECT * FROM {TABLE} FINAL WHERE is_deleted = 0)")] == [
@@ -60,10 +60,6 @@ def test_everything_is_applied_when_it_returns(shop):
 def test_a_pause_is_named_with_all_that_it_holds(shop):
     corrected = shop.capture()
     shop.server.settle()
-    if shop.server.clickhouse:  # a physical erasure waits for replaced parts, which stay for minutes by default
-        for table in shop.sql("SELECT name FROM system.tables WHERE database = 'tallyman' "
-                              "AND engine LIKE '%MergeTree'").split():
-            shop.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1")
     with shop.paused():
         shop.server.settle()  # nothing waits yet
         shop.correct(corrected, {"event": "fixed"})

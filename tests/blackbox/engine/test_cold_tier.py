@@ -132,7 +132,12 @@ def test_a_physical_erasure_reaches_cold_parts(site, bucket):
     site.settle()
     site.wait_cold()
     assert objects_with_user()
-    report = site.server.cli("person", "erase", site.name, user, "--physical", "--yes", check=0).stdout
+    site.sql(insert_old("other", 5, "2025-01-01"))
+    site.wait_cold()
+    other_days = "SELECT name FROM system.parts WHERE active AND table = 'events_v2' AND partition LIKE '202501%'"
+    parts = site.sql(other_days)
+    report = site.server.cli("person", "erase", site.name, user, "--yes", check=0).stdout
+    assert parts and site.sql(other_days) == parts
     assert ["cold_tier", "removed"] in [line.split()[:2] for line in report.splitlines()]
     assert objects_with_user() == []
     assert site.sql(f"SELECT groupArray(is_deleted) FROM {TABLE} WHERE uuid = '{site.old[0]}'") == "[1]"

@@ -377,7 +377,7 @@ def test_a_project_is_recovered_and_erased_in_pages(make_server, workdir, query_
     site.expect(ann=1100, bob=7899)
     site.erase("ann")
     site.expect(bob=7899)
-    site.server.cli("person", "erase", site.name, "bob", "--yes", check=0)
+    site.server.cli("person", "erase", site.name, "bob", "--no-physical", "--yes", check=0)
     site.expect()
 
 

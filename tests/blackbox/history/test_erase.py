@@ -89,14 +89,15 @@ def test_a_refused_request_records_nothing(server):
 def test_a_key_in_several_streams(server):
     streams = ("customers", "orders", "orders")
     server.append(batch("b", *[{**event(key="kim", payload=SECRET), "stream": stream} for stream in streams]))
-    shown = server.cli(*ERASE_KIM[:-1], check=2).stderr
+    shown = server.cli(*ERASE_KIM, check=2).stderr
+    assert [e["payload"] for e in replay_all(server)] == [SECRET] * 3
     assert "several streams" in shown and "in customers: 1" in shown and "in orders: 2" in shown
     server.cli(*ERASE_KIM, "--stream", "", check=2)
     assert 'in the stream "other"' in server.cli(*ERASE_KIM, "--stream", "other", check=1).stderr
     server.cli("erase", replay_all(server)[1]["event_id"], "--stream", "customers", "--yes", check=2)
     assert "orders" not in server.cli(*ERASE_KIM, "--stream", "customers", check=0).stderr
     assert [e["payload"] for e in replay_all(server, source="test")] == [None, SECRET, SECRET]
-    assert "in orders: 2" in server.cli(*ERASE_KIM, check=0).stderr
+    assert "in orders: 2" in server.cli(*ERASE_KIM, "--stream", "orders", check=0).stderr
 
 
 def test_near_and_distant_ids_in_one_request(server):

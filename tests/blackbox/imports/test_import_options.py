@@ -174,7 +174,7 @@ def test_webhooks_that_will_fire_are_named_if_the_key_may_list_them(client):
 
 def test_events_from_before_an_erasure_get_a_warning(client):
     client.send(event("ann"))
-    client.cli("erase", "ann", "--yes")
+    client.cli("erase", "ann", "--no-physical", "--yes")
     assert "users were erased" in dry_run(client, line(distinct_id="ann"))
     assert "erased" not in dry_run(client, line(timestamp=rfc3339(time.time() + 60)))
 

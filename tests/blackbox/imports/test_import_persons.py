@@ -118,7 +118,8 @@ def test_the_person_of_the_events_api_joins_ids_and_sets_values(server, clickhou
     client.settle()
     client.cli("rebuild", "--yes")
     assert found(client, *users) == expected
-    server.cli("event", "erase", client.name, "--person-id", client.find("pc")["person_id"], "--yes", check=0)
+    server.cli("event", "erase", client.name, "--person-id", client.find("pc")["person_id"],
+               "--no-physical", "--yes", check=0)
     load(client, [row("laptop", ["zoë"], name="Zoë")])
     assert found(client, "pc", "laptop") == {}
     assert load(client, [{**event("odd-6", at=PAST), "person": "{'distinct_ids': []}"}], check=4) == (0, 0, 1)
@@ -128,7 +129,8 @@ def test_live_values_and_erasures_outlast_an_import(server):
     client = Persons(server)
     client.send(event("ann", set={"plan": "live"}, set_once={"ref": "$direct"}), event("back", set={"a": 1}))
     load(client, [*EVENTS, person_row("back", "back", PAST, deleted=True)])
-    server.cli("event", "erase", client.name, "--person-id", client.find("bob")["person_id"], "--yes", check=0)
+    server.cli("event", "erase", client.name, "--person-id", client.find("bob")["person_id"],
+               "--no-physical", "--yes", check=0)
     assert load(client, [person_row(user, "bob", PAST + 99, name="Bob") for user in ("bob", "bob-2")]) == (0, 2, 0)
     assert found(client, *USERS, "back", "bob-2") == {"ann pc": {"plan": "live", "ref": "blog"}, "back": {"a": 1}}
 

@@ -36,7 +36,8 @@ def reasons(client):
 
 
 def erase_person(client, person, check=0):
-    return client.server.cli("event", "erase", client.name, "--person-id", person, "--yes", "--json", check=check)
+    return client.server.cli("event", "erase", client.name, "--person-id", person,
+                             "--no-physical", "--yes", "--json", check=check)
 
 
 def test_two_users_of_one_device_stay_apart_through_erasure_and_rebuild(client):

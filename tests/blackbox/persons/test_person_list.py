@@ -83,7 +83,7 @@ def test_filters_and_text_combine(client):
 
 def test_an_erased_user_is_not_listed(client):
     assert users(client.other) == ["stranger", "user-0"]
-    client.server.cli("person", "erase", client.other.name, "user-0", "--yes", check=0)
+    client.server.cli("person", "erase", client.other.name, "user-0", "--no-physical", "--yes", check=0)
     client.server.settle()
     assert users(client.other) == ["stranger"]
 

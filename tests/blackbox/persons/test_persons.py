@@ -43,7 +43,8 @@ def test_views_follow_merges_and_erasure_within_one_project(client):
     assert sorted(row["person_id"] for row in client.view("person_events")) == sorted(
         [ann] * 4 + [client.person_id("stranger")])
     other.call("delete-person", f"persons/{ann}", 404)
-    erased = client.server.cli("event", "erase", client.name, "--person-id", ann, "--yes", "--json", check=0)
+    erased = client.server.cli("event", "erase", client.name, "--person-id", ann,
+                               "--no-physical", "--yes", "--json", check=0)
     assert json.loads(erased.stdout)["deleted"] == 4
     client.settle()
     assert client.profiles() == {}
@@ -63,7 +64,7 @@ def test_a_native_event_changes_persons_only_if_it_has_a_type(client):
 
 def start_erasure(client, person):
     """Returns a function that shows the erasure."""
-    started = client.call("erase-user", "user-erasures", 202, {"user": person, "by": "person_id"})
+    started = client.call("erase-user", "user-erasures", 202, {"user": person, "by": "person_id", "physical": False})
     return lambda: client.call("get-user-erasure", f"user-erasures/{started['erasure_id']}", 200)
 
 

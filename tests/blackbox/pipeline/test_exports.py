@@ -393,7 +393,8 @@ def test_windows_from_after_the_backup_are_reported_and_deleted(make_server, wor
         return export.call("delete-project", f"/api/v1/projects/{export.name}{query}", 202)
 
     def erase():
-        return json.loads(copy.cli("person", "erase", export.name, "ann", "--yes", "--json", check=0).stdout)
+        return json.loads(copy.cli("person", "erase", export.name, "ann",
+                                   "--no-physical", "--yes", "--json", check=0).stdout)
 
     def backups_of_unknown_age(report):
         return [row["place"] for row in report["places"] if "those from after the restored backup" in row["detail"]]
@@ -486,7 +487,8 @@ def test_a_window_is_written_again_if_an_event_is_erased_before_its_manifest(exp
     _, kept = export.capture_all([{"event": "e", "distinct_id": user} for user in ("ann", "bob")])
     pipeline = export.create()["id"]
     assert refused.wait(HANG_SECONDS)
-    report = json.loads(export.server.cli("person", "erase", export.name, "ann", "--yes", "--json", check=0).stdout)
+    report = json.loads(export.server.cli("person", "erase", export.name, "ann",
+                                          "--no-physical", "--yes", "--json", check=0).stdout)
     reported.set()
     assert {(row["place"], row["state"]) for row in report["places"] if pipeline in row["detail"]} == {
         ("published_export", "kept"), ("unpublished_export", "pending")}

@@ -119,3 +119,12 @@ def test_a_system_stream_that_the_sources_hide_is_refused(start, receiver):
     server.cli("retire", "shop", "--yes", check=0)
     server.cli("erase", "--source", "shop", "--record-key", "k0", "--yes", check=0)
     assert received(receiver, 2) == ["shop/orders", "system/tallyman.erasures"]
+
+
+def test_erasures_pass_the_names(start, receiver):
+    server = start()
+    Hook(Client(server), receiver.url, source="history", names=["shop/orders"])
+    fill(server)
+    server.cli("retire", "shop", "--yes", check=0)
+    server.cli("erase", "--source", "shop", "--record-key", "k0", "--yes", check=0)
+    assert received(receiver, 2) == ["shop/orders", "system/tallyman.erasures"]

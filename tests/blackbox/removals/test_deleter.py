@@ -51,8 +51,8 @@ def test_it_waits_for_running_inserts_unless_it_may_not_list_them(make_server, c
         assert erasure()["state"] != "done"
         assert clickhouse.sql("SELECT count() FROM system.mutations") == "0"
         outside.inserts = refusal(497)  # as for a user with the rights that 0.2.0 asked for
-        client.server.settle()
-        assert (erasure()["state"], users(client)) == ("done", ["bob"])
+        wait_for(lambda: erasure()["state"] == "done")
+        assert users(client) == ["bob"]
 
 
 def test_it_ends_only_once_every_replica_confirms(make_server, replica, clickhouse):  # noqa: F811

@@ -180,7 +180,8 @@ def test_erase_finds_events_everywhere_and_can_be_run_again(client):
         client.capture(distinct_id=user)
         other.capture(distinct_id=user)
         client.correct(moved, {"event": "e", "distinct_id": user})
-        started = client.call("erase-user", "user-erasures", 202, {"user": user, "by": "distinct_id"})
+        started = client.call("erase-user", "user-erasures", 202,
+                              {"user": user, "by": "distinct_id", "physical": False})
         wait_for(lambda: shown(started)["step"] == "delivered", "the search of the queue")
         assert shown(started)["deleted"] == 2 and client.delivery()["pending"] == 0
     wait_for(lambda: shown(started)["state"] == "done", "the erasure")

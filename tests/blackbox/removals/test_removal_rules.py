@@ -60,7 +60,7 @@ def test_a_repeated_erasure_reaches_only_what_came_before_it(server):
     [given] = site.deliver([event("bob")])
     parts = lose_parts(tables(server), lambda: site.deliver([event("ann")]), "DETACH")
     restart_with_clock(server, 7200)
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     restart_with_clock(server, 0)
     site.send(later := event("ann"))
     wait_for(lambda: site.request("GET", f"events/{given['uuid']}").status == 200)
@@ -77,12 +77,13 @@ def test_an_outdated_row_is_no_evidence_for_an_erasure(server):
 
     def correct_and_erase():
         site.change(given, distinct_id="bob")
-        site.cli("erase", "ann", "--yes")
+        site.cli("erase", "ann", "--no-physical", "--yes")
 
     lose_parts([server], correct_and_erase)
     check_loss(site, "lacks 1 of the corrections")
     assert visible(site) == uuids([given])
-    path = "user-erasures/" + str(site.call("erase-user", "user-erasures", 202, {"user": "ann"})["erasure_id"])
+    erasure = site.call("erase-user", "user-erasures", 202, {"user": "ann", "physical": False})
+    path = f"user-erasures/{erasure['erasure_id']}"
     wait_for(lambda: b"lacks revision 1" in site.request("GET", path).body)
     site.change(given, "1")
     check_clean(site)
@@ -95,7 +96,7 @@ def test_a_carried_erasure_waits_for_a_correction_that_the_restore_undid(server,
     given, _ = site.deliver([event("ann"), event("ann")])
     server.cli("backup", "--keep", "2", workdir / "backup", check=0)
     site.change(given, distinct_id="bob")
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     server.cli("backup", workdir / "backup", check=0)
     server.stop()
     shutil.rmtree(server.data)
@@ -112,7 +113,7 @@ def test_an_erasure_without_an_id_bound_waits_for_a_decision(server, decision, k
     site = Site(server)
     server.settle()
     parts = lose_parts([server], lambda: site.deliver([event("ann")]), "DETACH")
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     restart_after(server, "UPDATE suppressions SET revision = 0, below_revision = 0")
     attach(parts)
     wait_for(lambda: "need a review" in server.cli("wait", "--timeout", "1", check=1).stderr)
@@ -136,7 +137,7 @@ def test_an_event_whose_id_a_correction_removed_is_still_the_users(server, workd
     if path != "erasure":
         server.sql(f"CREATE TABLE tallyman.saved ENGINE = Memory AS SELECT * FROM {TABLE}")
         server.sql(f"ALTER TABLE {TABLE} DELETE WHERE revision > 0 SETTINGS mutations_sync = 1")
-    site.cli("erase", "ann", "--yes")
+    site.cli("erase", "ann", "--no-physical", "--yes")
     if path == "check":
         server.sql(f"INSERT INTO {TABLE} SELECT * FROM tallyman.saved")
     elif path == "project recovery":
@@ -170,7 +171,7 @@ def test_sessions_follow_erasures_under_any_clock():
         site.deliver(users(4))
         for number, seconds in enumerate([7200, 0, -7200]):
             restart_with_clock(server, seconds)
-            site.cli("erase", f"user{number}", "--yes")
+            site.cli("erase", f"user{number}", "--no-physical", "--yes")
             server.settle()
             assert f"user{number}" not in column(server, "SELECT distinct_id FROM tallyman.sessions_v1")
 
@@ -264,5 +265,5 @@ def test_a_restored_server_adopts_a_shard_that_it_first_reaches_after_a_restart(
     server.kill()
     server.clickhouse[1].start()
     server.start()
-    site.cli("erase", "user0", "--yes")
+    site.cli("erase", "user0", "--no-physical", "--yes")
     assert visible(site) == uuids(kept)

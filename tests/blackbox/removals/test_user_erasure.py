@@ -80,7 +80,7 @@ def test_erasing_one_id_names_the_others_and_keeps_the_link(client, first, by_uu
 def test_ids_are_found_as_capture_and_the_views_have_them(client):
     client.send(event("é" * 300, set={"a": 1}), event("solo"), event("bob"))
     client.settle()
-    assert "no events have this ID" in client.cli("erase", "bob@example.com", "--yes").stderr
+    assert "no events have this ID" in client.cli("erase", "bob@example.com", "--no-physical", "--yes").stderr
     assert client.erase_user("é" * 300)["deleted"] == 1
     assert client.erase_user(client.person_id("solo"))["deleted"] == 1
     assert (client.users(), client.profiles()) == (["bob"], {})
@@ -96,7 +96,7 @@ def test_running_it_again_retries_rejected_deletions(client):
     client.send(event("ann"), event("ann"))
     client.settle()
     with client.constraint("distinct_id != ''"):
-        assert "run it again" in client.cli("erase", "ann", "--yes", check=1).stderr
+        assert "run it again" in client.cli("erase", "ann", "--no-physical", "--yes", check=1).stderr
         wait_for(lambda: "erasure_stalled" in client.request("GET", "/api/v1/status").body.decode())
     assert (client.erase_user("ann")["deleted"], client.users()) == (2, [])
     assert len(client.call("list-user-erasures", "user-erasures", 200)["erasures"]) == 1
@@ -109,7 +109,7 @@ def test_it_waits_for_the_tombstone_of_the_person(client):
     try:
         erasure = client.start("ann")
         wait_for(lambda: client.users() == [] and not client.view("person_distinct_ids"))
-        client.cli("erase", "ann", "--yes", "--timeout", "1", check=1)
+        client.cli("erase", "ann", "--no-physical", "--yes", "--timeout", "1", check=1)
         assert (client.show(erasure)["step"], len(client.view("persons"))) == ("tombstones", 1)
     finally:
         client.sql("ALTER TABLE tallyman.persons_v1 DROP CONSTRAINT c_test")
@@ -127,7 +127,7 @@ def test_it_says_that_deliveries_are_paused_and_survives_a_crash(client):
         doomed.wait(doomed.start("cat"), "waiting")
         doomed.request("DELETE", f"/api/v1/projects/{doomed.name}")
         erasure = client.wait(client.start("ann"), "waiting")
-        failed = client.cli("erase", "ann", "--yes", "--timeout", "1", check=1).stderr
+        failed = client.cli("erase", "ann", "--no-physical", "--yes", "--timeout", "1", check=1).stderr
         assert "tallyman sinks resume" in erasure["waiting_for"] and "the server continues it" in failed
         client.server.kill()
         client.server.start()
@@ -199,7 +199,7 @@ def test_a_physical_erasure_leaves_no_marker_in_any_file(client, erased_before):
     folder = server.data.parent
     assert {"tallyman.sqlite-wal", "data.bin"} <= {name.split("/")[-1] for name in files_with(folder, markers)}
 
-    report = client.erase_user(user, "--physical")
+    report = client.erase_user(user, physical=True)
     assert {"events_table", "profiles", "replaced_rows", "sqlite_free_space"} <= places(report, "removed").keys()
     assert "sqlite_fragments" not in places(report, "kept")
     assert files_with(folder, markers) == set()

@@ -116,7 +116,7 @@ def test_an_erased_user_is_in_no_list(site):
     site.server.settle()
     rows = ask(shop, "trend", event="open", breakdown="file")["totals"]
     assert [names("trend", breakdown="file", value=row["value"]) for row in rows] == [["Ann"], ['B"ob']]
-    site.server.cli("person", "erase", shop.name, "ann", "--yes", check=0)
+    site.server.cli("person", "erase", shop.name, "ann", "--no-physical", "--yes", check=0)
     site.server.settle()
     assert names("trend") == names("retention") == names("funnel", steps=["open", "x"], dropped=True) == ['B"ob']
 

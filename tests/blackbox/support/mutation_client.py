@@ -66,7 +66,7 @@ class Client:
 
     def erase(self, user, *flags, check=0):
         return self.server.cli("event", "erase", self.name, "--distinct-id", user, "--yes", "--json",
-                               *flags, check=check)
+                               "--no-physical", *flags, check=check)
 
     def delete_project(self):
         """Returns once the deletion is complete."""

@@ -6,11 +6,14 @@ from waiting import wait_for
 
 
 class Erasures(Persons):
-    def erase_user(self, user, *flags):
+    """A physical pass takes seconds, so these erasures have none unless they ask for it."""
+
+    def erase_user(self, user, *flags, physical=False):
+        flags = flags if physical else (*flags, "--no-physical")
         return json.loads(self.cli("erase", user, "--yes", "--json", *flags).stdout)
 
-    def start(self, user, status=202, key=None, **more):
-        return self.call("erase-user", "user-erasures", status, {"user": user, **more}, key)
+    def start(self, user, status=202, key=None, physical=False, **more):
+        return self.call("erase-user", "user-erasures", status, {"user": user, "physical": physical, **more}, key)
 
     def show(self, erasure, status=200):
         return self.call("get-user-erasure", f"user-erasures/{erasure['erasure_id']}", status)

@@ -41,7 +41,7 @@ def apply(site, change, event):
         site.correct(event, {"event": "$pageview", "distinct_id": "ann", "timestamp": "2025-04-02T10:00:00Z",
                              "properties": {"$pathname": "/corrected"}})
     else:
-        site.server.cli("person", "erase", site.name, "ann", "--yes", check=0)
+        site.server.cli("person", "erase", site.name, "ann", "--no-physical", "--yes", check=0)
     site.settle()
 
 
