@@ -210,8 +210,7 @@ static int print_help(struct parser *p, struct arg_verb verb)
     for (size_t i = 0; i < p->op_count; i++) {
         buf_put_cstr(&about, "  ");
         command_put_synopsis(&about, p->ops[i]);
-        buf_printf(&about, "%s\n      %s\n", style_of(p->ops[i])->repeats_operand ? "..." : "",
-                   p->ops[i]->summary);
+        buf_printf(&about, "\n      %s\n", p->ops[i]->summary);
         verb.more = verb.more != NULL ? verb.more : style_of(p->ops[i])->help;
     }
     buf_put_char(&about, '\0');

@@ -67,7 +67,7 @@ def test_a_pause_is_named_with_all_that_it_holds(shop):
         shop.call("erase-user", "user-erasures", 202, {"user": "bob", "physical": True})
         wait_for(lambda: all("paused" in why for _, why in waiting(shop).values()))
         assert {what: number for what, (number, _) in waiting(shop).items()} == {
-            "events": 2, "corrections and deletions": 1, "changes to persons": 2, "erasures": 1}
+            "events": 2, "corrections and deletions": 1, "changes to persons": 2, "physical erasures": 1}
         result = shop.server.cli("wait", "--timeout", "1", check=1)
         assert "events (2): deliveries are paused; run `tallyman sinks resume`" in result.stderr
         assert "erasures (1)" in result.stderr

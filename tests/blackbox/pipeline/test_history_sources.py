@@ -43,7 +43,7 @@ def test_a_webhook_keeps_its_sources_whoever_changes_it(start, receiver):
     assert hook.do("resume")["sources"] == ["shop"]
     fill(server)
     server.cli("retire", "payroll", "--yes", check=0)
-    server.cli("erase", "--source", "shop", "--record-key", "k0", "--yes", check=0)
+    server.cli("erase", "--source", "shop", "--stream", "orders", "--record-key", "k0", "--yes", check=0)
     expected = ["shop/orders", "shop/users", "system/tallyman.erasures"]
     assert received(receiver, 3) == expected
     hook.wait(delivered=3)
@@ -117,7 +117,7 @@ def test_a_system_stream_that_the_sources_hide_is_refused(start, receiver):
     hook.update(names=["orders", "tallyman.erasures"])
     fill(server)
     server.cli("retire", "shop", "--yes", check=0)
-    server.cli("erase", "--source", "shop", "--record-key", "k0", "--yes", check=0)
+    server.cli("erase", "--source", "shop", "--stream", "orders", "--record-key", "k0", "--yes", check=0)
     assert received(receiver, 2) == ["shop/orders", "system/tallyman.erasures"]
 
 
@@ -126,5 +126,5 @@ def test_erasures_pass_the_names(start, receiver):
     Hook(Client(server), receiver.url, source="history", names=["shop/orders"])
     fill(server)
     server.cli("retire", "shop", "--yes", check=0)
-    server.cli("erase", "--source", "shop", "--record-key", "k0", "--yes", check=0)
+    server.cli("erase", "--source", "shop", "--stream", "orders", "--record-key", "k0", "--yes", check=0)
     assert received(receiver, 2) == ["shop/orders", "system/tallyman.erasures"]
