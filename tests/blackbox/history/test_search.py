@@ -62,8 +62,8 @@ def test_every_combination_matches_a_scan(make_server, state):
     edges = edge_positions(server)
     if state != "plain":
         server.cli("seal", check=0)
-    if state == "erased":
-        server.cli("erase", "--source", "a", "--record-key", "k2", "--yes", check=0)
+    for stream in "st" if state == "erased" else ():
+        server.cli("erase", "--source", "a", "--stream", stream, "--record-key", "k2", "--yes", check=0)
     events = replay_all(server)
     for e in events:
         e["text"] = json.dumps(e["payload"], ensure_ascii=False, separators=(",", ":")) if e["payload"] else ""
