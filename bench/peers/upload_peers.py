@@ -247,7 +247,7 @@ class Tallyman(Server, p.Tallyman):
     def launch(self):
         super().launch()
         (self.dir / "arrived").mkdir()
-        subprocess.run([self.s.tallyman, "project", "create", PROJECT, "--sink", "directory",
+        subprocess.run([self.s.tallyman, "project", "create", PROJECT, "--no-require-key", "--sink", "directory",
                         "--directory", self.dir / "arrived", "--data", self.dir / "data"],
                        check=True, capture_output=True, text=True)
 

@@ -45,7 +45,7 @@ class Site:
         self.token = server.api("projects", {"id": "bench"})["capture_token"]
         server.api("projects", {"id": "trial"})
         self.destination.mkdir()
-        self.command("project", "create", "files", "--directory", self.destination)
+        self.command("project", "create", "files", "--no-require-key", "--directory", self.destination)
 
     def command(self, *words: object) -> str:
         done = subprocess.run([self.program, *map(str, words), "--data", self.server.data],

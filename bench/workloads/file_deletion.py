@@ -35,7 +35,7 @@ def prepare(server: Server, files: int) -> str:
     destination = server.data.with_suffix(".out")
     destination.mkdir()
     with started(server):
-        server.cli("project", "create", "bench", f"--directory={destination}", "--retention=1s")
+        server.cli("project", "create", "bench", "--no-require-key", f"--directory={destination}", "--retention=1s")
         original = upload(server)
         wait_for(lambda: "purged_at" in server.cli("artifact", original))
         server.cli("project", "set", "bench", "--retention=30d")

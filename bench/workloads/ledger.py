@@ -104,7 +104,7 @@ def compare(build: pathlib.Path, directory: pathlib.Path) -> None:
     os.environ["XDG_STATE_HOME"] = str(directory / "state")
     (directory / "out").mkdir()
     with started(empty), started(full):
-        full.cli("project", "create", "bench", f"--directory={directory}/out", "--retention=1s")
+        full.cli("project", "create", "bench", "--no-require-key", f"--directory={directory}/out", "--retention=1s")
         put = [full.program, "put", __file__, "--project=bench", f"--data={full.data}"]
         original = json.loads(subprocess.check_output(put))["object_id"]
         wait_for(lambda: "purged_at" in full.cli("artifact", original))

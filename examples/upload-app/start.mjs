@@ -43,7 +43,7 @@ tallyman.on("exit", (code) => process.exit(code ?? 1));
 for (const event of ["SIGINT", "SIGTERM", "SIGHUP", "exit"]) process.on(event, () => tallyman.killed || tallyman.kill());
 while (spawnSync(TALLYMAN, ["project", "list", ...dataOption]).status !== 0) await sleep(100);
 
-createOnce("project", "--directory", destination, "--require-key", "--no-require-checksum", "--retention", "7d",
+createOnce("project", "--directory", destination, "--no-require-checksum", "--retention", "7d",
   "--identifier", "{{UPLOAD.user}}", "--remote-name", "{{OBJECT_ID}}-{{FILENAME}}");
 const key = createOnce("key", "--name", "backend", "--scopes", "artifacts:write,artifacts:delete");
 writeFileSync(stored("webhook.url"), `http://127.0.0.1:${APP_PORT}/webhook`);

@@ -9,7 +9,7 @@
 'person_rebuilds', 'project_counters', 'project_deletions', 'receipts', 'receipts_pruned'
 
 -- name: state columns
-'artifact_projects.retention_retroactive', 'chosen_columns.automatic', 'chosen_columns.slot',
+'artifact_projects.retention_retroactive', 'artifact_projects.upgrade_closed', 'chosen_columns.automatic', 'chosen_columns.slot',
 'event_retention.below_id', 'event_retention.deleting_ms', 'event_retention.expired_ms',
 'event_retention.trusted_ms', 'event_retention.waited_ms', 'project_limits.allowance', 'project_limits.allowance_ms',
 'project_limits.measure_request', 'project_limits.stored_bytes', 'saved_queries.updated_ms'
@@ -71,6 +71,7 @@ changed AS (
   SELECT name, setting, value, min(s.side) AS side
   FROM settings s JOIN live p ON p.side = s.side AND p.id = s.project
   WHERE name IN shared AND value NOT IN (0, '', '[]') AND setting NOT IN ({{state columns}})
+    AND (setting, value) <> ('artifact_projects.require_key', 'true')
   GROUP BY name, setting, value HAVING min(s.side) = max(s.side))
 SELECT json_group_array(json_object('project', name, 'setting', setting, 'restored', restored, 'newest', newest)) FROM (
   SELECT name, setting, group_concat(value) FILTER (WHERE side = 'main') AS restored,

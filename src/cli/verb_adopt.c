@@ -95,6 +95,7 @@ static void print_project(const char *name, const char *new_name)
     } else {
         output_printf("Project %s, which was %s: change the name in its clients\n", new_name, name);
     }
+    output_printf("  tallyman project create %s --no-require-key --directory DIR\n", new_name);
 }
 
 static int adopt_canner(const char *data, const struct arg_texts *renames)
@@ -123,7 +124,8 @@ static int adopt_canner(const char *data, const struct arg_texts *renames)
                       ". They are still served, and their files are given up.\n",
                       counts.untraced);
     }
-    output_printf("Start the server, and create each of these projects.\n"
+    output_printf("Start the server, and create each of these projects with its destination.\n"
+                  "With --no-require-key, anyone can upload to it, as in Canner.\n"
                   "Then deliver the waiting files with: tallyman park retry --all --waiting\n");
     return EXIT_DONE;
 }

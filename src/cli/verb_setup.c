@@ -133,8 +133,7 @@ static void print_next_step(const struct setup *s)
         output_printf("%s %s", s->proxy_file.found ? " && sudo systemctl reload" : "",
                       s->proxy->name);
     }
-    output_printf(
-        "\nAnyone can upload to a project that accepts files, unless it has --require-key.\n");
+    output_printf("\n");
 }
 
 static int run(struct setup *s, struct err *e)

@@ -64,7 +64,7 @@ static void open_late(struct serve *sv)
     sv->manage.store = sv->store;
     sv->manage.store_cause = NULL;
     capture_attach(sv->capture, sv->store);
-    artifact_attach(sv->artifacts.door, sv->store);
+    artifacts_attach(&sv->artifacts, sv->store);
     sv->delivery_due = true;
 }
 

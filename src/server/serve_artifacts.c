@@ -62,7 +62,17 @@ int artifacts_open(struct artifacts *a, const struct config *c, struct store *st
                                        .project_percent = (unsigned)c->upload_share_project,
                                        .address_percent = (unsigned)c->upload_share_address};
     int r = http_networks_parse(c->trusted_proxies, &options.proxies, e);
-    return r != 0 ? r : artifact_new(&options, store, &a->door, e);
+    r = r != 0 ? r : artifact_new(&options, NULL, &a->door, e);
+    if (r == 0 && store != NULL) {
+        artifacts_attach(a, store);
+    }
+    return r;
+}
+
+void artifacts_attach(struct artifacts *a, struct store *store)
+{
+    upgraded_uploads_review(&a->upgraded, a->config->data, store);
+    artifact_attach(a->door, store);
 }
 
 /* One more word of the vector, NULL behind. execve's vector is not const; it is not written to. */

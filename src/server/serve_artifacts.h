@@ -10,6 +10,7 @@
 #include "config/config.h"
 #include "files/ingest/artifact.h"
 #include "server/child.h"
+#include "server/serve_upgraded_uploads.h"
 #include "server/spawner.h"
 
 #define ARTIFACTS_PATH_MAX   4300
@@ -23,6 +24,7 @@ struct artifacts {
     struct spawner *spawner; /* starts the child; NULL: this process does */
     bool watching;           /* child is in use */
     struct child child;
+    struct upgraded_uploads upgraded;
     char issuer[ARTIFACTS_ISSUER_MAX];
     char program[ARTIFACTS_PATH_MAX];
     char s3_port[ARTIFACTS_NUMBER_MAX];
@@ -33,9 +35,10 @@ struct artifacts {
 };
 
 /* Opens the door's folders. c is borrowed for the life of a; store may be NULL and come later
- * (artifact_attach). ERR_IO, ERR_NO_SPACE, ERR_NO_MEMORY. */
+ * (artifacts_attach). ERR_IO, ERR_NO_SPACE, ERR_NO_MEMORY. */
 int artifacts_open(struct artifacts *a, const struct config *c, struct store *store,
                    struct err *e) MUST_CHECK;
+void artifacts_attach(struct artifacts *a, struct store *store);
 /* Names the delivery process to the spawner. ERR_IO, ERR_NO_MEMORY. */
 int artifacts_add_command(const struct config *c, struct spawner *s, struct err *e) MUST_CHECK;
 /* With the server made: the door's background work, and the delivery process unless `deliver` is

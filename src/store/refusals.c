@@ -41,6 +41,13 @@ static const struct {
                            "Tallyman or return to the earlier SDK.",
                            false},
                           60},
+    [REFUSAL_ANONYMOUS_UPLOAD] =
+        {{"anonymous_uploads_refused", "Uploads without a key are refused since the upgrade",
+          "Give the clients a key from `tallyman key create ID --scopes artifacts:write`, and "
+          "confirm with `tallyman project set ID --require-key`. To let anyone upload, use "
+          "`--no-require-key` instead.",
+          false},
+         24 * 60},
     [REFUSAL_COOKIELESS] =
         {{"project_not_cookieless", "All cookieless visitors count as one",
           "Run `tallyman project set ID --cookieless`, or remove `cookieless_mode` "

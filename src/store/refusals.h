@@ -13,6 +13,7 @@ enum refusal_kind {
     REFUSAL_STORAGE,
     REFUSAL_REJECTED_LIST,
     REFUSAL_ENDPOINT,
+    REFUSAL_ANONYMOUS_UPLOAD,
     REFUSAL_COOKIELESS /* the events are stored, but get no visitor ID */
 };
 

@@ -136,6 +136,13 @@ static const char kept_reports[] = SCHEMA_SAVED_REPORTS SCHEMA_PAGE_GROUPS;
 /* The sources of the history that a key is limited to, separated by spaces; NULL for all. */
 static const char key_sources[] = "ALTER TABLE keys ADD COLUMN sources TEXT;";
 
+/* Uploads need a key unless require_key is false. The member that marks the projects which this
+ * closes is the last of the canonical text (destination/settings.h). */
+static const char closed_uploads[] =
+    "UPDATE artifact_projects SET settings = substr(settings, 1, length(settings) - 1)"
+    " || iif(settings = '{}', '', ',') || '\"upgrade_closed\":true}'"
+    " WHERE iif(json_valid(settings), settings ->> 'require_key' IS NULL, false);";
+
 static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   version_2,
                                                   version_3,
@@ -168,7 +175,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   kept_reports,
                                                   SCHEMA_CONSOLE_SESSIONS,
                                                   key_sources,
-                                                  SCHEMA_ENRICHMENT_FROM_ZONE};
+                                                  SCHEMA_ENRICHMENT_FROM_ZONE,
+                                                  closed_uploads};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

@@ -22,7 +22,7 @@ async function open(world) {
   world.closing.push(() => server.stop())
   const directory = path.join(world.dir, 'tus-arrived')
   fs.mkdirSync(directory)
-  await server.cli('project', 'create', PROJECT, '--sink', 'directory', '--directory', directory, '--json')
+  await server.cli('project', 'create', PROJECT, '--no-require-key', '--sink', 'directory', '--directory', directory, '--json')
   return { server, directory, dir: world.dir, endpoint: `${server.url}/files` }
 }
 

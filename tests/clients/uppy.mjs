@@ -25,7 +25,7 @@ let projects = 0
 function withUppy(what, rules, run) {
   standalone(`Uppy in Chromium: ${what}`, (world) => throughProxy(world, rules, async (t) => {
     const project = `uppy-${++projects}`
-    await t.server.cli('project', 'create', project, '--directory', t.directory, '--no-require-checksum', '--json')
+    await t.server.cli('project', 'create', project, '--no-require-key', '--directory', t.directory, '--no-require-checksum', '--json')
     const { page, leave } = await withPage(source)
     const upload = async (sizes, options) => {
       const files = await Promise.all(sizes.map((size) => newFile(t, size)))
@@ -80,7 +80,7 @@ withUppy('a project that requires a key', [], async (t) => {
 standalone('Uppy in Chromium: the printed snippets send a file again, to the same project or another', async (world) => {
   const t = await tusServer(world)
   for (const name of ['videos', 'clips']) {
-    await t.server.cli('project', 'create', name, '--directory', t.directory, '--no-require-checksum', '--json')
+    await t.server.cli('project', 'create', name, '--no-require-key', '--directory', t.directory, '--no-require-checksum', '--json')
   }
   const snippets = printedSnippets().filter(isUpload)
   assert.ok(snippets.length > 0)

@@ -222,6 +222,11 @@ test('a parked file is retried, and has a receipt', async () => {
   await audit('destination');
   await click('Save destination');
   await see(`${work}/out`);
+  await see('Need a key');
+  await click('Change destination');
+  await page.getByLabel('Uploads need a key').uncheck();
+  await click('Save destination');
+  await see('Need no key');
   await server.cli('sinks', 'pause');
   const receipt = JSON.parse(await server.cli('put', `${work}/${MARKUP}`, '--project', 'media'));
   const stored = `${server.data}/uploads/${receipt.object_id}`;

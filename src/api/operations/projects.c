@@ -546,7 +546,7 @@ static const struct field settings[] = {
             .placeholder = "STATE"),
     SETTING(BOOL, "require_checksum", "Accept only uploads that declare a checksum; on by default"),
     SETTING(BOOL, "require_key",
-            "Accept uploads only with the scope artifacts:write; off by default"),
+            "Accept uploads only with the scope artifacts:write; on by default"),
     {0}};
 
 #define PROJECT_FIELDS                                                                             \

@@ -55,7 +55,7 @@ function sinkFields(sink, current) {
 
 /** @param {Json} project @param {(project: Json) => void} saved */
 function editDestination({ id, artifacts }, saved) {
-  const current = artifacts ?? {};
+  const current = artifacts ?? { require_key: true };
   const specific = div('stack', sinkFields(current.sink ?? 'directory', current));
   const sink = select(Object.entries(SINKS), current.sink, (value) =>
     replace(specific, sinkFields(value, current)),

@@ -17,6 +17,7 @@
 #include "base/problem.h"
 #include "files/ingest/internal.h"
 #include "os/os.h"
+#include "store/refusals.h"
 
 /* Console sessions do not count, because this route allows every origin. */
 static int authorize(const struct artifact *a, struct http_request *req, const struct project *p,
@@ -26,9 +27,9 @@ static int authorize(const struct artifact *a, struct http_request *req, const s
     int r = auth_bearer_caller(a->store, req, caller, e);
 
     if (r == ERR_UNAUTHORIZED && !oauth_token_of(req, &token)) {
-        r = err_set(
-            e, r,
-            "uploads to this project need a valid service key with the scope artifacts:write");
+        r = err_set(e, r,
+                    "uploads to this project need a valid service key with the scope "
+                    "artifacts:write, unless the project is set to --no-require-key");
     }
     auth_select_grant(a->store, caller, p, SCOPE_ARTIFACTS_WRITE);
     return r != 0 ? r : auth_check_project(caller, p, SCOPE_ARTIFACTS_WRITE, e);
@@ -98,7 +99,13 @@ static int check_project(const struct artifact *a, struct http_request *req,
         return err_set(e, ERR_INVALID_PROJECT,
                        "this project has no destination for files; see tallyman project set");
     }
-    return p->artifacts.key_optional ? 0 : check_key(a, req, p, e);
+    struct slice token;
+    r = p->artifacts.key_optional ? 0 : check_key(a, req, p, e);
+    if (r == ERR_UNAUTHORIZED && p->artifacts.upgrade_closed && !http_bearer(req, &token)) {
+        const struct err why = {.text = "a client sent no key, and got 401"};
+        (void)refusals_report(a->store, REFUSAL_ANONYMOUS_UPLOAD, p->id, &why);
+    }
+    return r;
 }
 
 static bool needs_checksum(const struct artifact *a, const struct metadata *m)

@@ -229,7 +229,9 @@ static int take_require_checksum(struct artifact_sink *to, struct slice value, s
 
 static int take_require_key(struct artifact_sink *to, struct slice value, struct err *e)
 {
-    to->key_required = json_type_of(value) == JSON_TRUE;
+    to->key_optional = json_type_of(value) == JSON_FALSE;
+    to->key_stated = json_type_of(value) != JSON_NULL;
+    to->upgrade_closed = false;
     return check_flag(value, "require_key", e);
 }
 
@@ -296,6 +298,8 @@ static int apply(struct artifact_sink *to, struct slice object, bool stored, str
         }
         if (stored && json_string_is(name, SLICE("retention_retroactive"))) {
             to->retention_retroactive = true;
+        } else if (stored && json_string_is(name, SLICE("upgrade_closed"))) {
+            to->upgrade_closed = true;
         } else {
             r = m == NULL ? unknown(name, e) : m->take(to, value, e);
         }
@@ -378,11 +382,15 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
         json_put_name(b, "require_checksum");
         buf_put_cstr(b, "false");
     }
-    put_true(b, "require_key", to->key_required);
+    if (to->key_stated) {
+        json_put_name(b, "require_key");
+        buf_put_cstr(b, to->key_optional ? "false" : "true");
+    }
     if (to->retention_ms > 0) {
         put_duration(b, "retention", to->retention_ms);
         put_true(b, "retention_retroactive", to->retention_retroactive);
     }
+    put_true(b, "upgrade_closed", to->upgrade_closed);
     buf_put_char(b, '}');
 }
 
@@ -424,7 +432,7 @@ void settings_put_all(struct buf *b, const struct artifact_sink *to)
     json_put_name(b, "require_checksum");
     buf_put_cstr(b, to->checksum_optional ? "false" : "true");
     json_put_name(b, "require_key");
-    buf_put_cstr(b, to->key_required ? "true}" : "false}");
+    buf_put_cstr(b, to->key_optional ? "false}" : "true}");
 }
 
 static int copy_column(char *out, size_t size, struct slice text, const char *member, struct err *e)

@@ -48,9 +48,11 @@ struct artifact_sink {
     bool retention_retroactive; /* see files/package/retention.h; stored, but not in the API */
     bool consumers_remove;      /* a file missing at the destination does not prevent a purge */
     bool checksum_optional;     /* an upload may come without a checksum */
-    bool key_required;          /* creating an upload needs the scope artifacts:write */
-    bool withhold_receipt;      /* receipt_after is "verified" */
-    struct s3_location s3;      /* of "s3"; else zero */
+    bool key_optional;          /* creating an upload does not need the scope artifacts:write */
+    bool key_stated;            /* require_key is true or false, and not left to its default */
+    bool upgrade_closed;   /* a migration ended anonymous uploads; stored, but not in the API */
+    bool withhold_receipt; /* receipt_after is "verified" */
+    struct s3_location s3; /* of "s3"; else zero */
 };
 /* X(name): all members, in the order of canonical JSON but for the first two. */
 #define SETTINGS_MEMBERS(X) \

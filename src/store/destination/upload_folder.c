@@ -142,7 +142,7 @@ int upload_folder_check(struct artifact_sink *to, struct err *e)
         return refuse(e, "{{UPLOAD.KEY}} cannot be used with the packager mergewarc, whose "
                          "packages hold many uploads");
     }
-    if (!to->key_required) {
+    if (to->key_optional) {
         return refuse(e, "{{UPLOAD.KEY}} needs require_key, or anybody could upload to any folder");
     }
     if ((template_uses(identifier) & file_names) != 0) {

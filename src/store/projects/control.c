@@ -180,7 +180,8 @@ static int take_destination(struct artifact_destination *to, struct sqlite3_stmt
         return 0;
     }
     to->checksum_optional = read.checksum_optional;
-    to->key_optional = !read.key_required;
+    to->key_optional = read.key_optional;
+    to->upgrade_closed = read.upgrade_closed;
     to->withhold_receipt = read.withhold_receipt;
     return 0;
 }

@@ -82,6 +82,7 @@ struct artifact_destination {
     struct slice settings;  /* canonical JSON; empty: all at their defaults, as "{}" */
     bool checksum_optional; /* as settings say; filled by control */
     bool key_optional;      /* likewise; false if the settings cannot be read */
+    bool upgrade_closed;    /* likewise */
     bool withhold_receipt;  /* likewise; receipt_after is "verified" */
 };
 

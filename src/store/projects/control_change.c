@@ -16,6 +16,7 @@
 #include "store/projects/control_memory.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/project_id.h"
+#include "store/refusals.h"
 #include "store/sql.h"
 #include "json/read.h"
 #include "json/write.h"
@@ -432,6 +433,9 @@ int control_set_artifacts(struct store *s, int64_t project, struct slice changes
         r = put_destination(s, project, &d, e);
     }
     buf_free(&text);
+    if (r == 0 && !to.upgrade_closed) {
+        refusals_forget(s, REFUSAL_ANONYMOUS_UPLOAD, project);
+    }
     return r;
 }
 

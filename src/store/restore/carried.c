@@ -93,6 +93,26 @@ static int add_public_keys(struct sqlite3 *db, struct carried *out, struct err *
                               &out->lost_keys, e);
 }
 
+#define ALLOWS_ANYONE "iif(json_valid(settings), settings ->> 'require_key' IS 0, false)"
+
+/* Anonymous uploads stay allowed only if the newer copy allows them too. A schema without the
+ * column `settings` allows none. */
+static int close_uploads(struct sqlite3 *db, struct err *e)
+{
+    static const char sql[] =
+        "UPDATE main.artifact_projects SET settings = json_remove(settings, '$.require_key')"
+        " WHERE " ALLOWS_ANYONE " AND project IN (SELECT p.id FROM newer.artifact_projects n"
+        " JOIN newer.projects q ON q.id = n.project"
+        " JOIN main.projects p ON p.name = q.name AND p.created_ms = q.created_ms"
+        " WHERE NOT " ALLOWS_ANYONE ")";
+    int64_t has_settings = 0;
+    int r = db_number(
+        db, "SELECT 1 FROM pragma_table_info('artifact_projects', 'main') WHERE name = 'settings'",
+        0, &has_settings, e);
+
+    return r != 0 || has_settings == 0 ? r : db_exec(db, sql, e);
+}
+
 /* A staging copy has the same head.key, but its requests were made for another database. */
 static int check_same_clickhouse(struct sqlite3 *db, struct err *e)
 {
@@ -129,6 +149,7 @@ static int carry_keys(const char *path, const char *newer, struct carried *out, 
         out->keys = sqlite3_total_changes64(db);
         r = add_public_keys(db, out, e);
     }
+    r = r != 0 ? r : close_uploads(db, e);
     r = r != 0 ? r : pipelines_carry_pauses(db, e);
     if (r == 0) {
         (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);

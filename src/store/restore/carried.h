@@ -1,6 +1,6 @@
 /* carried: repeats in a restored tallyman.sqlite the public keys, revocations, deletions,
- * erasures, page groups and exclusions that only a newer copy of it has. No server may
- * be running. */
+ * erasures, page groups, exclusions and closed uploads that only a newer copy of it has. No server
+ * may be running. */
 #ifndef STORE_CARRIED_H
 #define STORE_CARRIED_H
 

@@ -60,7 +60,7 @@ def test_every_setting(door):
     assert made.endswith(f"\nartifacts internet_archive: {ITEM}\n")
     want = {"sink": "internet_archive", "directory": None, "credentials_file": str(keys), "identifier": ITEM,
             "remote_name": "{{DATE}}/{{FILENAME}}", "packager": "identity", "retention": "36h", "require_checksum": False,
-            "require_key": False,
+            "require_key": True,
             "metadata": {"collection": ["opensource", "test_collection"], "creator": ["Łódź"], "title": ["a = b, {{PROJECT}}"]}}
     assert shown(door, "news") == want
     text = door.cli("project", "show", "news")

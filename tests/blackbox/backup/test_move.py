@@ -88,7 +88,7 @@ def test_a_planned_move_keeps_everything_that_was_acknowledged(make_server, mini
         f"BACKUP_URL={remote.url}\nBACKUP_OPTIONS='{' '.join(remote.args()[1:])}'\n")
     server = make_server("--min-free-bytes", "1", name="root/var/lib/tallyman")
     client = Client(server)
-    server.cli("project", "set", client.name, "--directory", str(spool), "--no-require-checksum",
+    server.cli("project", "set", client.name, "--no-require-key", "--directory", str(spool), "--no-require-checksum",
                "--retention=1s", check=0)
     traffic = Traffic(client)
     with concurrent.futures.ThreadPoolExecutor(3) as pool:

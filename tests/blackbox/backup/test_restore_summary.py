@@ -47,7 +47,7 @@ def test_projects_and_settings_that_differ_are_named(server, workdir):
     for project in "longer", "shorter", "cleared":
         cli("event-retention set --days 30 --yes", project)
     back_up()
-    cli("project set shop --require-key --no-require-checksum --cookieless --timezone Europe/Berlin --page-groups",
+    cli("project set shop --no-require-key --no-require-checksum --cookieless --timezone Europe/Berlin --page-groups",
         '["/a/*"]')
     cli("limit set shop --events-per-minute 600")
     cli("saved-query save shop one", "SELECT\n1")
@@ -66,7 +66,7 @@ def test_projects_and_settings_that_differ_are_named(server, workdir):
         ("reused", None, "exists", None),
         ("reused", None, None, "exists"),
         ("shop", "artifact_projects.require_checksum", None, "false"),
-        ("shop", "artifact_projects.require_key", None, "true"),
+        ("shop", "artifact_projects.require_key", None, "false"),
         ("shop", "cookieless_projects", None, "on"),
         ("shop", "cookieless_projects.visitor_day", None, "1"),
         ("shop", "event_retention.days", None, "90"),
@@ -76,7 +76,7 @@ def test_projects_and_settings_that_differ_are_named(server, workdir):
         ("shorter", "event_retention.days", "30", "7")]
     text = restore(workdir, "text", "--number", "1")
     for expected in ("gone: the project was deleted later, and is back", "reused: the project was created later",
-                     "shop: artifact_projects.require_key is not set (newest: true)", "(newest: SELECT?1)",
+                     "shop: artifact_projects.require_key is not set (newest: false)", "(newest: SELECT?1)",
                      "clear cleared ", "set longer --days 60 ",
                      "asks for confirmation\n  tallyman event-retention set shorter --days 30 "):
         assert expected in text

@@ -149,6 +149,10 @@ def put(workdir, size, url, **env):
     return json.loads(result.stdout)
 
 
+def upload_key(server):
+    return server.cli("key", "create", "shop", "--scopes", "artifacts:write", check=0).stdout.split()[-1]
+
+
 @pytest.mark.integration
 def test_the_proxy_carries_every_api(deployment, files, workdir):
     server, public = deployment
@@ -166,7 +170,7 @@ def test_the_proxy_carries_every_api(deployment, files, workdir):
         assert public.request("POST", "/v1/events", batch("first"), token).status == 200
         assert any(b'"first"' in line for line in follower.getresponse())
 
-    receipt = put(workdir, 40 << 20, public.url, CURL_CA_BUNDLE=str(public.authority))
+    receipt = put(workdir, 40 << 20, public.url, TALLYMAN_TOKEN=upload_key(server), CURL_CA_BUNDLE=str(public.authority))
     assert (receipt["issuer"], receipt["size_bytes"]) == (public.url, 40 << 20)
 
     assert f"{public.url}/console/" in server.cli("console", check=0).stdout
@@ -216,4 +220,4 @@ def test_a_local_client_can_still_upload(files, make_server, workdir):
     server = make_server("--config", str(files.settings))
     (workdir / "delivered").mkdir()
     server.cli("project", "create", "shop", "--directory", str(workdir / "delivered"), check=0)
-    assert put(workdir, 1, server.url)["issuer"] == URL
+    assert put(workdir, 1, server.url, TALLYMAN_TOKEN=upload_key(server))["issuer"] == URL

@@ -75,7 +75,7 @@ def test_a_key_keeps_to_its_project(files, workdir):
     assert files.ask(unfinished, UNVERIFIED).json["error"] == "not_accepted"
 
     files.cli("project", "delete", files.name, "--yes", "--wait", HANG_SECONDS)
-    files.cli("project", "create", files.name, "--directory", files.place)
+    files.cli("project", "create", files.name, "--no-require-key", "--directory", files.place)
     namesake = files.key("artifacts:delete")
     assert [files.ask(each, key=namesake).status for each in (file, deleted)] == [404, 404]
     assert files.is_intact(file)

@@ -30,7 +30,7 @@ def test_a_deletion_removes_only_its_own_projects_metadata(make_server, workdir)
         server.cli(*map(str, args), check=0)
 
     def upload(project, email, retention="1s"):
-        cli("project", "create", project, "--directory", workdir / "out", "--no-require-checksum",
+        cli("project", "create", project, "--no-require-key", "--directory", workdir / "out", "--no-require-checksum",
             "--retention", retention)
         id = send(server, project, email)
         cli("artifact", id, "--wait", str(HANG_SECONDS))

@@ -421,7 +421,7 @@ def test_a_server_and_its_deliverer(make_server, workdir):
     file = workdir / "my file.txt"
     file.write_bytes(os.urandom(200_000))
     server = make_server(env={"TALLYMAN_ENGINE": "off"})
-    server.cli("project", "create", "demo", "--sink", "directory", "--directory", str(place), check=0)
+    server.cli("project", "create", "demo", "--no-require-key", "--sink", "directory", "--directory", str(place), check=0)
     receipt = json.loads(server.cli("put", str(file), "--project", "demo", check=0).stdout)
 
     def delivery():

@@ -188,7 +188,7 @@ def test_a_person_asks_the_server(make_server, workdir):
     file.write_bytes(b"content")
     place.mkdir()
     server = make_server(env={"TALLYMAN_ENGINE": "off"})
-    server.cli("project", "create", "demo", "--sink", "directory", "--directory", str(place), check=0)
+    server.cli("project", "create", "demo", "--no-require-key", "--sink", "directory", "--directory", str(place), check=0)
     place.rmdir()
     id = json.loads(server.cli("put", str(file), "--project", "demo", check=0).stdout)["object_id"]
 

@@ -63,7 +63,7 @@ def test_gauges_follow_the_backlog(world):
 def test_a_held_file_shows_the_hold(make_server, workdir):
     server, out = make_server(), workdir / "out"
     out.mkdir()
-    server.cli("project", "create", "p", "--directory", out, check=0)
+    server.cli("project", "create", "p", "--no-require-key", "--directory", out, check=0)
     out.rmdir()
 
     def put_until(text):

@@ -164,7 +164,7 @@ def test_a_deleted_project_keeps_its_last_settings(world):
     change(world, consumed, "--retention=1s", "--consumers-remove")
     for project in place, consumed:
         world.cli("project", "delete", project.name, "--yes", "--wait", str(HANG_SECONDS))
-    world.cli("project", "create", place.name, "--directory", place)
+    world.cli("project", "create", place.name, "--no-require-key", "--directory", place)
     assert "now    0 (0 bytes)\n  later  0 " in change(world, place, "--retention=1s")
     assert world.local(gone)["present"]
     world.cli("sinks", "resume")

@@ -29,7 +29,7 @@ class S3Delivery(FileDelivery):
         self.keys.write_text(f"{self.minio.access_key}\n{self.minio.secret_key}\n")
         self.settings = {"endpoint": self.relay.url, "region": self.minio.region, "bucket": self.bucket.name,
                          "credentials-file": self.keys}
-        self.cli("project", "create", name, *options, *(f"--{k}={v}" for k, v in (self.settings | changes).items()))
+        self.open_project(name, *options, *(f"--{k}={v}" for k, v in (self.settings | changes).items()))
         return Project(self, name, None, self.keys, {})
 
     def wait_state(self, file, state):

@@ -106,7 +106,7 @@ def test_nginx_does_not_expose_a_server_without_a_token(make_server, block, flag
 def test_the_issuer_of_an_upload_through_nginx(make_server, workdir, token_file, flags, issuer):
     server = make_server("--token-file", token_file, *flags)
     (workdir / "delivered").mkdir()
-    server.cli("project", "create", "films", "--directory", str(workdir / "delivered"), check=0)
+    server.cli("project", "create", "films", "--no-require-key", "--directory", str(workdir / "delivered"), check=0)
     assert problems(server) == []
     with Nginx(server, MANUAL) as proxy:
         assert statuses(proxy, {}) == {401} and statuses(proxy, bearer("secret")) == {200}

@@ -130,7 +130,7 @@ def test_a_request_that_outlasts_the_grace_period_gets_503(service):
 @pytest.mark.costly
 def test_slow_clients_do_not_hold_up_the_stop(service, workdir):
     server = service.start("--grace-ms", "1h", "--query-time-ms", "100s")
-    server.cli("project", "create", "shop", "--directory", str(workdir), check=0)
+    server.cli("project", "create", "shop", "--no-require-key", "--directory", str(workdir), check=0)
     key = json.loads(server.cli("key", "create", "--instance", "--json", check=0).stdout)["token"]
     for n in range(30):
         assert server.append(batch(f"b{n}", event(payload="x" * 500_000))).status == 200

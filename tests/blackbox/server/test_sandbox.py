@@ -60,7 +60,7 @@ def ready(make_server):
 def project(server, place):
     """With a directory for its artifacts."""
     place.mkdir()
-    server.cli("project", "create", PROJECT, "--sink", "directory", "--directory", str(place), check=0)
+    server.cli("project", "create", PROJECT, "--no-require-key", "--sink", "directory", "--directory", str(place), check=0)
     return place
 
 

@@ -72,7 +72,7 @@ class ArchiveWorld(Artifacts):
     def create_project(self, name, account, keys, **settings):
         """The answer, whatever it is."""
         settings = {"sink": "internet_archive", "credentials_file": str(keys), "identifier": f"{name}-{{{{OBJECT_ID}}}}",
-                    "remote_name": "{{FILENAME}}", **settings}
+                    "remote_name": "{{FILENAME}}", "require_key": False, **settings}
         body = json.dumps({"id": name, "artifacts": settings})
         answer = self.server.request("POST", "/api/v1/projects", body, {"Content-Type": "application/json"}, unix=True)
         if answer.status == 201:

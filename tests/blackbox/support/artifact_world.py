@@ -118,7 +118,7 @@ class Artifacts:
         self.server, self.data, self.workdir = server, server.data, workdir
         self.place = workdir / "place"
         self.place.mkdir()
-        server.cli("project", "create", PROJECT, "--sink", "directory", "--directory", str(self.place), check=0)
+        server.cli("project", "create", PROJECT, "--no-require-key", "--sink", "directory", "--directory", str(self.place), check=0)
         self.files = []
         self.lock = threading.Lock()
         self.proven = set()  # ids whose bytes were compared with their receipts

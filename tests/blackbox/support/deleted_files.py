@@ -41,7 +41,7 @@ class Files(Client):
         super().__init__(server)
         self.place = workdir / self.name
         self.place.mkdir()
-        self.set("--directory", self.place, "--no-require-checksum", *options)
+        self.set("--no-require-key", "--directory", self.place, "--no-require-checksum", *options)
 
     def cli(self, *args, check=0):
         return self.server.cli(*map(str, args), check=check)

@@ -25,8 +25,12 @@ class FileDelivery(ArchiveWorld):
     def directory_project(self, *options):
         """Returns the destination, whose name is also the project's."""
         path = self.new_directory()
-        self.cli("project", "create", path.name, "--directory", path, *options)
+        self.open_project(path.name, "--directory", path, *options)
         return path
+
+    def open_project(self, name, *options):
+        """A project to which anyone can upload, unless the options say otherwise."""
+        self.cli("project", "create", name, *options, *["--no-require-key"] * ("--require-key" not in options))
 
     def cli(self, *args):
         environment = {**os.environ, "XDG_STATE_HOME": str(self.workdir / "state")}

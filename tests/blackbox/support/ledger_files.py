@@ -14,7 +14,7 @@ class Files(Client):
     def __init__(self, world, *options):
         super().__init__(world.server)
         self.world, self.place, self.chain = world, world.new_directory(), world.data / "ledger" / self.name
-        self.set("--directory", self.place, "--retention", "1s", *options)
+        self.set("--no-require-key", "--directory", self.place, "--retention", "1s", *options)
 
     def set(self, *options):
         self.world.cli("project", "set", self.name, *options)

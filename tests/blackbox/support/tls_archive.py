@@ -65,7 +65,8 @@ def deliver_one(server, workdir, content):
     keys = workdir / "keys"
     keys.touch(mode=0o600)
     keys.write_text(f"{ACCESS}\n{SECRET}\n")
-    settings = {"sink": "internet_archive", "credentials_file": str(keys), "identifier": "tls-{{OBJECT_ID}}"}
+    settings = {"sink": "internet_archive", "credentials_file": str(keys), "identifier": "tls-{{OBJECT_ID}}",
+                "require_key": False}
     made = server.request("POST", "/api/v1/projects", json.dumps({"id": "films", "artifacts": settings}),
                           {"Content-Type": "application/json"}, unix=True)
     assert made.status == 201, made.body

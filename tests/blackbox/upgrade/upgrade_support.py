@@ -20,7 +20,9 @@ PARTIAL_OFFSET = 3000
 
 
 def recording(release):
-    return json.loads((FIXTURES / f"{release}.json").read_text())
+    """What the release answered, except that the upgrade makes all of its projects require a key for uploads."""
+    text = (FIXTURES / f"{release}.json").read_text()
+    return json.loads(text if release == "interface" else re.sub(r'(require_key\\?": ?)false', r"\1true", text))
 
 
 def assert_contains(actual, expected, where):

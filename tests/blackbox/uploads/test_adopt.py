@@ -61,7 +61,7 @@ def test_an_adopted_directory_keeps_everything_and_sends_only_the_rest(make_serv
     problem, = wait_for(lambda: [found for found in server.get("/api/v1/status", unix=True).json["problems"]
                                  if found["code"] == "files_failing"])
     assert canner.waiting.id in server.cli(*problem["remedy"].split("`")[1].split()[1:], check=0).stdout
-    server.cli("project", "create", "files", "--directory", str(place), check=0)
+    server.cli("project", "create", "files", "--no-require-key", "--directory", str(place), check=0)
     server.cli("park", "retry", "--all", "--waiting", check=0)
     assert server.request("HEAD", canner.partial.path, headers=TUS).headers["upload-offset"] == "400"
     assert server.request("PATCH", canner.partial.path, canner.partial.content[400:],
@@ -192,10 +192,11 @@ def test_projects_that_cannot_be_created_must_be_renamed(make_server, workdir):
 
     printed = adopt(canner.data, 0, renames)
     assert "Project files\n" in printed and "Project sina, which was SinaVideo" in printed
+    assert "tallyman project create sina --no-require-key --directory DIR\n" in printed
     check_intact(canner.data)
     server = make_server("--min-free-bytes", "1", env=ENV)
     (workdir / "place").mkdir()
-    server.cli("project", "create", "sina", "--directory", str(workdir / "place"), check=0)
+    server.cli("project", "create", "sina", "--no-require-key", "--directory", str(workdir / "place"), check=0)
     server.cli("park", "retry", "--all", "--waiting", check=0)
     assert server.request("PATCH", partial.path, partial.content[400:], {**BODY, "Upload-Offset": "400"}).status == 204
     for file in packaged, partial:
@@ -218,7 +219,7 @@ def test_waiting_files_take_the_packager_of_their_new_project(make_server, workd
     wait_for(lambda: "20 files: the project crawl has no destination"
              in server.get("/api/v1/status", unix=True).body.decode())
     (workdir / "place").mkdir()
-    server.cli("project", "create", "crawl", "--directory", str(workdir / "place"), "--packager", "mergewarc",
+    server.cli("project", "create", "crawl", "--no-require-key", "--directory", str(workdir / "place"), "--packager", "mergewarc",
                "--package-target", "1GiB", "--package-trigger", "10GiB", "--package-max-wait", "24h", check=0)
     server.cli(*(("sinks", "resume") if paused else ("park", "retry", "--all", "--waiting")), check=0)
     server.cli("artifact", files[0].id, "--wait", str(HANG_SECONDS), check=0)

@@ -322,7 +322,7 @@ def test_T25_an_aborted_request_with_a_checksum(door):
 def test_a_project_that_requires_no_checksum(door):
     """Proves: there an upload needs none, and its receipt has ours, whether it came whole, in parts, or over a restart; one that is declared
     counts as everywhere."""
-    door.server.cli("project", "create", "loose", "--sink", "directory", "--directory", str(door.place), "--no-require-checksum", check=0)
+    door.server.cli("project", "create", "loose", "--no-require-key", "--sink", "directory", "--directory", str(door.place), "--no-require-checksum", check=0)
     loose = f"project {b64('loose')}"
     for parts in (1, 3):
         file = door.new(os.urandom(300_000))

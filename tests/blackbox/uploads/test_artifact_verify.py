@@ -24,7 +24,7 @@ def door(tmp_path_factory):
     it = Door(tmp_path_factory.mktemp("door"))
     it.server.start()
     try:
-        it.cli("project", "create", "files", "--directory", "files")
+        it.cli("project", "create", "files", "--directory", "files", "--no-require-key")
         it.receipt = it.put(b"all of it\n" * 1000)
         it.id = it.receipt["object_id"]
         it.cli("artifact", it.id, "--wait", str(HANG_SECONDS))
@@ -130,7 +130,7 @@ def test_parked(tmp_path):
     door = Door(tmp_path, "--no-deliver")
     door.server.start()
     try:
-        door.cli("project", "create", "files", "--directory", "files")
+        door.cli("project", "create", "files", "--directory", "files", "--no-require-key")
         id = door.put(b"mine\n", name="mine.txt")["object_id"]
         told = json.loads(door.cli("status", "--json"))["artifacts"]
         assert told["deliver"] == {"state": "off", "restarts": 0, "detail": "switched off (deliver = off)"}

@@ -77,7 +77,7 @@ def test_repeated_final_requests_create_one_file(door):  # noqa: F811
 
 def test_invalid_final_requests_are_refused(door):  # noqa: F811
     file, parts = split(door)
-    door.server.cli("project", "create", "other", "--directory", str(door.place), check=0)
+    door.server.cli("project", "create", "other", "--no-require-key", "--directory", str(door.place), check=0)
     foreign = make_part(door, b"x", **{"Upload-Metadata": words({"project": "other"})})
     for listed, reason in [([], b"no parts"), ([f"/files/{UNKNOWN}"], b"does not exist"),
                            ([foreign], b"another project"),
@@ -125,7 +125,7 @@ def test_parts_need_a_key_obey_the_limits_and_survive_a_restart(own):  # noqa: F
 
 def test_the_url_names_the_project_unless_the_metadata_does(own, workdir):  # noqa: F811
     world = own(*ALONE)
-    for name, *options in ["open"], ["other"], ["locked", "--require-key"]:
+    for name, *options in ["open", "--no-require-key"], ["other", "--no-require-key"], ["locked"]:
         (workdir / name).mkdir()
         world.server.cli("project", "create", name, "--directory", workdir / name, "--no-require-checksum", *options,
                          check=0)

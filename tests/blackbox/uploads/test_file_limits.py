@@ -32,7 +32,7 @@ def test_a_full_table_of_holds_is_a_problem(make_server, workdir):
     projects, mount = [f"p{i}" for i in range(65)], workdir / "mount"
     mount.mkdir()
     for project in projects:
-        server.cli("project", "create", project, "--sink", "directory", "--directory", str(mount),
+        server.cli("project", "create", project, "--no-require-key", "--sink", "directory", "--directory", str(mount),
                    "--no-require-checksum", check=0)
     mount.rmdir()
     for project in projects:

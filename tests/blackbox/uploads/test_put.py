@@ -756,7 +756,7 @@ class Gate:
 def door(make_server, workdir):
     server = make_server("--min-free-bytes", "1")
     (workdir / "far").mkdir()
-    server.cli("project", "create", "demo", "--sink", "directory", "--directory", str(workdir / "far"), check=0)
+    server.cli("project", "create", "demo", "--no-require-key", "--sink", "directory", "--directory", str(workdir / "far"), check=0)
     return server
 
 

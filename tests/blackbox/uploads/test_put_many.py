@@ -225,7 +225,7 @@ def test_an_empty_pipe_gets_no_receipt_but_an_empty_file_does(sender):
 def test_size_limit_is_checked_before_reading_everything(sender, make_server, workdir):
     server = make_server("--upload-bytes-max", "1MiB")
     (workdir / "out").mkdir()
-    server.cli("project", "create", "demo", "--directory", workdir / "out", check=0)
+    server.cli("project", "create", "demo", "--no-require-key", "--directory", workdir / "out", check=0)
     put = ("put", "--project", "demo", "--session", sender.sessions)
     huge = sender.file()
     os.truncate(huge, 1 << 30)
@@ -302,7 +302,7 @@ def test_resume_recognizes_a_name_that_is_not_utf8(sender):
 def server(make_server, workdir):
     server = make_server()
     (workdir / "out").mkdir()
-    server.cli("project", "create", "demo", "--directory", workdir / "out", check=0)
+    server.cli("project", "create", "demo", "--no-require-key", "--directory", workdir / "out", check=0)
     return server
 
 

@@ -38,7 +38,7 @@ class Files:
         self.server = make_server(*(args or ROOMY))
         self.directory = workdir / "arrived"
         self.directory.mkdir(exist_ok=True)
-        self.server.cli("project", "create", "files", "--sink", "directory", "--directory", str(self.directory),
+        self.server.cli("project", "create", "files", "--no-require-key", "--sink", "directory", "--directory", str(self.directory),
                         check=0)
 
     @property

@@ -1,6 +1,7 @@
 """Projects that require a key for uploads."""
 
 import json
+import re
 import os
 
 import pytest
@@ -41,6 +42,44 @@ def test_other_credentials_are_refused_and_store_nothing(world):
     world.post(world.creation(1, None, ("Content-Type", BODY["Content-Type"])), b"x").fits(401)
     world.post(world.creation(None, None, ("Upload-Defer-Length", 1))).fits(401)
     assert tree(world.data / "uploads") == before
+
+
+def test_a_project_needs_a_key_unless_it_says_otherwise(server, workdir):
+    def upload():
+        return server.request("POST", "/files/?project=films", headers={"Tus-Resumable": "1.0.0", "Upload-Length": "1"})
+
+    def change(body):
+        assert server.request("PATCH", "/api/v1/projects/films", json.dumps({"artifacts": body}),
+                              {"Content-Type": "application/json"}, unix=True).status == 200
+
+    (workdir / "out").mkdir()
+    server.cli("project", "create", "films", "--directory", workdir / "out", "--no-require-checksum", check=0)
+    refused = upload()
+    assert refused.status == 401 and b"artifacts:write" in refused.body and b"--no-require-key" in refused.body
+    assert server.get("/api/v1/status", unix=True).json["problems"] == []
+    change({"require_key": False})
+    assert upload().status == 201
+    change({"require_key": None})
+    assert upload().status == 401
+
+
+def test_restoring_an_older_backup_does_not_reopen_a_project(make_server, workdir):
+    server = make_server("--no-engine")
+    (workdir / "out").mkdir()
+    for name in "closed", "open":
+        server.cli("project", "create", name, "--directory", workdir / "out", "--no-require-key", "--retention=1d", check=0)
+    server.cli("project", "create", "opened", "--directory", workdir / "out", check=0)
+    server.cli("backup", workdir / "backup", "--keep", "2", check=0)
+    server.cli("project", "set", "closed", "--require-key", check=0)
+    server.cli("project", "set", "opened", "--no-require-key", check=0)
+    server.cli("backup", workdir / "backup", check=0)
+
+    restored = make_server("--no-engine", name="restored", start=False)
+    report = restored.cli("restore", workdir / "backup", "--number", "1", check=0).stdout
+    assert re.findall(r"(\w+): artifact_projects", report) == ["opened"]
+    projects = restored.start().get("/api/v1/projects", unix=True).json["projects"]
+    assert {project["id"]: project["artifacts"]["require_key"] for project in projects} == {
+        "closed": True, "open": False, "opened": True}
 
 
 def test_only_the_creation_needs_the_key(world):

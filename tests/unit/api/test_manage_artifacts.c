@@ -88,7 +88,7 @@ static void test_projects(void **state)
         "\"artifacts\":{\"sink\":\"directory\",\"directory\":\"%s\",\"credentials_file\":null,"
         "\"identifier\":\"{{OBJECT_ID}}\",\"remote_name\":\"{{FILENAME}}\",\"metadata\":{},"
         "\"packager\":\"identity\",\"retention\":null,\"require_checksum\":true,\"require_key\":"
-        "false}",
+        "true}",
         dir);
     create_at(k, dir, 201, text);
     expect(k, "", "GET " P, NULL, 200, text);
@@ -206,7 +206,7 @@ static void test_change(void **state)
     change(k, "{\"identifier\":\"{{PROJECT}}-{{OBJECT_ID}}\"}", 200,
            "\"identifier\":\"{{PROJECT}}-{{OBJECT_ID}}\",\"remote_name\":\"{{FILENAME}}\","
            "\"metadata\":{},\"packager\":\"identity\",\"retention\":\"36h\","
-           "\"require_checksum\":false,\"require_key\":false}");
+           "\"require_checksum\":false,\"require_key\":true}");
     change(k, "{\"identifier\":\"all\"}", 400,
            "artifacts.identifier: it or remote_name must contain");
     change(k, "{\"metadata\":{\"title\":\"x\"}}", 400, "artifacts.metadata: the sink directory");
@@ -219,7 +219,7 @@ static void test_change(void **state)
            "\"sink\":\"internet_archive\",\"directory\":null,\"credentials_file\":\"/none/keys\","
            "\"identifier\":\"{{PROJECT}}-{{OBJECT_ID}}\",\"remote_name\":\"{{FILENAME}}\","
            "\"metadata\":{\"a\":[\"x\",\"y\"],\"b\":[\"{{DATE}}\"]},\"packager\":\"identity\","
-           "\"retention\":null,\"require_checksum\":false,\"require_key\":false}");
+           "\"retention\":null,\"require_checksum\":false,\"require_key\":true}");
     change(k, "{\"require_checksum\":null}", 200, "\"require_checksum\":true");
     assert_true(control_requires_checksum(store_control(k->store), 1));
     change(k, "{}", 200, "\"metadata\":{\"a\":");

@@ -169,7 +169,8 @@ static void test_forward_from_3(void **state)
         assert_true(control_takes_artifacts(c, 2));
         assert_true(control_requires_checksum(c, 2));
         assert_true(slice_eq(d->directory, SLICE("/srv/files")));
-        assert_true(slice_eq(d->settings, SLICE("{}")));
+        assert_true(slice_eq(d->settings, SLICE("{\"upgrade_closed\":true}")));
+        assert_false(d->key_optional);
         assert_int_equal(settings_read(d->sink, d->directory, d->settings, &to, &k.e), 0);
         assert_int_equal(settings_check(&to, SLICE("beta"), &k.e), 0);
         assert_true(to.retention_ms == -1);

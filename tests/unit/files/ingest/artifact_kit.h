@@ -76,7 +76,8 @@ static int kit_make(struct store_job *job, struct store *s, struct err *e)
 {
     struct kit *k = ((struct kit_job *)job)->k;
     struct artifact_destination to = {.sink = SLICE(ARTIFACT_SINK_DIRECTORY),
-                                      .directory = slice_cstr(k->delivered)};
+                                      .directory = slice_cstr(k->delivered),
+                                      .settings = SLICE("{\"require_key\":false}")};
     int r = control_create_project(s, SLICE("demo-files"), SLICE(""), &to, 1, e);
     return r != 0 ? r : control_create_project(s, SLICE("demo"), SLICE(""), NULL, 1, e);
 }

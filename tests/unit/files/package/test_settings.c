@@ -651,7 +651,7 @@ static void test_text(void **state)
         b.ptr, "{\"sink\":\"internet_archive\",\"directory\":null,\"credentials_file\":"
                "\"/etc/keys\",\"identifier\":\"{{PROJECT}}-{{PACKAGE_ID_SHORT}}\","
                "\"remote_name\":\"{{PACKAGE_FILENAME}}\",\"metadata\":{},\"packager\":"
-               "\"identity\",\"retention\":null,\"require_checksum\":true,\"require_key\":false}");
+               "\"identity\",\"retention\":null,\"require_checksum\":true,\"require_key\":true}");
     buf_free(&b);
 }
 

@@ -144,7 +144,6 @@ static void test_no_value_leaves_the_destination_or_shares_a_folder(void **state
         struct artifact_sink to = PICK(sinks);
         const char *prefix = PICK(around), *separator = PICK(between), *rest = PICK(second);
 
-        to.key_required = true;
         (void)snprintf(to.remote_name, sizeof to.remote_name, "{{OBJECT_ID}}");
         (void)snprintf(to.identifier, sizeof to.identifier, "%s{{UPLOAD.a}}%s%s%s", prefix,
                        separator, rest, PICK(around));
