@@ -95,6 +95,11 @@ struct manage {
     unsigned running_count;
     struct buf viewer_rates;        /* an array of struct viewer_rate */
     struct shared_response *shared; /* the newest first */
+    /* The size of each running build of persons' next page, by project modulo the length. */
+    struct {
+        int64_t project;
+        size_t events;
+    } build_pages[16];
     atomic_bool cancel;
     struct operation_route routes[MANAGE_ROUTES_MAX];
 };

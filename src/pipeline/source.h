@@ -24,9 +24,10 @@ struct page {
     const atomic_bool *cancel;
     struct position after, through;
     size_t items_max;
-    bool past;      /* the range may be behind the live cursor */
-    bool last_only; /* the item at `through` is wanted, whatever the filter is now */
-    bool peek;      /* for status: do not query ClickHouse */
+    bool past;           /* the range may be behind the live cursor */
+    bool last_only;      /* the item at `through` is wanted, whatever the filter is now */
+    bool peek;           /* for status: do not query ClickHouse */
+    size_t *remote_rows; /* how many to ask ClickHouse for, kept between reads; 0 at first */
 
     /* The result. All items in (after, end] are here; `end` is `through` once that is reached. */
     struct position end;

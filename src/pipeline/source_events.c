@@ -9,6 +9,7 @@
 
 #include "base/problem.h"
 #include "events/clickhouse/event_parts.h"
+#include "events/clickhouse/page_rows.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
@@ -144,10 +145,10 @@ static int query_remote(const struct page *page, int64_t *through, struct buf *r
 {
     struct script s = {.target = page->all->clickhouse, .cancel = page->cancel};
     struct slice row = {0};
-    size_t limit = REMOTE_ROWS_MAX, count = 0;
+    size_t limit = *page->remote_rows != 0 ? *page->remote_rows : PAGE_ROWS_FIRST, count = 0;
 
     /* A result that is too large fails, so try again with fewer rows. */
-    for (; limit > 0; limit /= 10) {
+    for (; limit > 0; limit = page_rows_fewer(limit)) {
         script_recover(&s);
         s.output_bytes_max = limit > 1 ? REMOTE_BYTES_MAX : REMOTE_ROW_BYTES_MAX;
         if (script_run(
@@ -166,6 +167,11 @@ static int query_remote(const struct page *page, int64_t *through, struct buf *r
     }
     for (struct slice rest = buf_slice(rows); statement_next_row(&rest, &row);) {
         count++;
+    }
+    if (count == limit) {
+        size_t next = page_rows_next(count, rows->len, REMOTE_BYTES_MAX);
+
+        *page->remote_rows = next < REMOTE_ROWS_MAX ? next : REMOTE_ROWS_MAX;
     }
     *through = count == limit ? statement_number(row, "event_id") : *through;
     return 0;

@@ -42,6 +42,7 @@ struct lane_state {
     struct position narrowed; /* the end of the last batch that was halved, until it is passed */
     size_t limit;             /* of batches until then */
     struct position witness;  /* delivered ahead of the cursor */
+    size_t remote_rows;       /* of the next page from ClickHouse */
     int64_t version;          /* of the pipeline; a change starts afresh */
 };
 
@@ -106,6 +107,7 @@ static struct page page_after(const struct turn *t, const struct position *after
                          .cancel = t->run->cancel,
                          .after = *after,
                          .through = t->progress.cursor.through,
+                         .remote_rows = &t->state->remote_rows,
                          .past = t->progress.lane != LANE_LIVE,
                          .last_only = t->progress.lane == LANE_RETRY};
 }

@@ -9,8 +9,7 @@
 #include "events/schema/events_schema.h"
 #include "worker/job.h"
 
-#define LOOKUP_MS        25000
-#define LOOKUP_BYTES_MAX (32u << 20)
+#define LOOKUP_MS 25000
 
 void mutations_put_uuid(struct buf *b, const struct uuid *uuid)
 {

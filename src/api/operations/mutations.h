@@ -5,6 +5,8 @@
 #include "api/call.h"
 #include "store/mutations/mutation.h"
 
+#define LOOKUP_BYTES_MAX (32u << 20) /* of the result of mutations_select */
+
 #define REASON_FIELD(...)                                                                        \
     FIELD(TEXT, "reason", "Kept in the audit permanently; leave personal data out", .max = 1000, \
           .optional = true, __VA_ARGS__)

@@ -6,6 +6,7 @@
  * requests it. */
 #include "api/operations/mutations.h"
 #include "api/query/api_query.h"
+#include "events/clickhouse/page_rows.h"
 #include "events/clickhouse/statement.h"
 #include "events/parts/guard.h"
 #include "events/persons/person_rules.h"
@@ -30,18 +31,19 @@ struct build {
     enum stage stage;
     bool rebuilding, done;
     int64_t after, through; /* event ids; through is 0 on the last page */
+    size_t page_events;     /* to search in this request, and then in the next */
     int64_t undelivered;
     int64_t received_ms, position; /* of the last row without a timestamp of its own */
     struct slice rows;
     uint64_t applied, resets;
 };
 
-static int select_page(struct call *call, int events, struct err *e)
+static int select_page(struct call *call, size_t events, struct err *e)
 {
     struct build *b = call->state;
     struct buf rest = {0};
 
-    buf_printf(&rest, "event_id > %lld ORDER BY event_id LIMIT 1 OFFSET %d", (long long)b->after,
+    buf_printf(&rest, "event_id > %lld ORDER BY event_id LIMIT 1 OFFSET %zu", (long long)b->after,
                events - 1);
     buf_clear(&call->scratch);
     int r = mutations_select(call, "event_id", false, &rest, e);
@@ -99,12 +101,16 @@ static int read_page(struct call *call, struct err *e)
         return select_page(call, 1, e);
     }
     /* A page can exceed the limits on the result's size or the query's memory. */
-    int events = (int)call_input(call, "page_size")->number;
-    do {
+    size_t most = (size_t)call_input(call, "page_size")->number;
+    for (size_t events = b->page_events < most ? b->page_events : most; events > 0;
+         events = b->through >= 0 ? page_rows_fewer(events) : 0) {
         b->through = -1;
         r = select_page(call, events, e);
-        events /= 8;
-    } while (r != 0 && b->through >= 0 && events > 0);
+        if (r == 0) {
+            b->page_events = page_rows_next(events, b->rows.len, LOOKUP_BYTES_MAX);
+            break;
+        }
+    }
     return r;
 }
 
@@ -271,6 +277,21 @@ static int write_slice(struct call *call, struct err *e)
                                                               e);
 }
 
+static size_t page_slot(const struct call *call)
+{
+    return (size_t)call->project % (sizeof call->m->build_pages / sizeof *call->m->build_pages);
+}
+
+static int recall_page_size(struct call *call, struct err *e)
+{
+    struct build *b = call->state;
+    bool known = call->m->build_pages[page_slot(call)].project == call->project;
+
+    (void)e;
+    b->page_events = known ? call->m->build_pages[page_slot(call)].events : PAGE_ROWS_FIRST;
+    return 0;
+}
+
 static int start_rebuild(struct call *call, struct err *e)
 {
     struct build *b = call->state;
@@ -285,7 +306,7 @@ static int start_rebuild(struct call *call, struct err *e)
                ? err_set(e, ERR_CONFLICT,
                          "a rebuild needs all events, but some are missing or damaged; see "
                          "`tallyman status`")
-               : 0;
+               : recall_page_size(call, e);
 }
 
 static int reply(struct call *call, struct err *e)
@@ -293,6 +314,8 @@ static int reply(struct call *call, struct err *e)
     const struct build *b = call->state;
 
     (void)e;
+    call->m->build_pages[page_slot(call)].project = b->done ? 0 : call->project;
+    call->m->build_pages[page_slot(call)].events = b->page_events;
     jw_uint(call->out, "events", b->applied);
     jw_bool(call->out, "done", b->done);
     if (b->stage == WAITING) {
@@ -301,8 +324,9 @@ static int reply(struct call *call, struct err *e)
     return 0;
 }
 
-static const struct field input[] = {FIELD(INT, "page_size", "Events to search in one request",
-                                           .min = 1, .max = 10000000, .fallback = "200000"),
+static const struct field input[] = {FIELD(INT, "page_size",
+                                           "The most events to search in one request", .min = 1,
+                                           .max = 10000000, .fallback = "200000"),
                                      {0}};
 
 static const struct field output[] = {
@@ -319,7 +343,8 @@ const struct operation person_build_operations[] = {
      .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_EDIT, .effect = EFFECT_WRITE,
      .flags = OPERATION_SLOW_WORK | OPERATION_BACKGROUND | OPERATION_IDEMPOTENT,
      .input = input, .output = output,
-     .state_size = sizeof(struct build), .work = read_page, .write = write_slice, .reply = reply},
+     .state_size = sizeof(struct build),
+     .prepare = recall_page_size, .work = read_page, .write = write_slice, .reply = reply},
     {.id = "rebuild-persons", .summary = "Discard all persons and build them from events again",
      .method = HTTP_POST, .path = PROJECT_PATH "/persons/rebuild", .status = 202,
      .command = "person rebuild",
