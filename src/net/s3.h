@@ -25,6 +25,9 @@
 #define S3_DOCUMENT_MAX (8u << 20) /* of XML; a page of 1,000 escaped keys fits */
 
 struct s3;
+/* Open connections, which one thread's clients take over from each other. */
+struct s3_connections;
+void s3_connections_free(struct s3_connections *connections); /* NULL is fine */
 
 /* A signed request, for a process that may not open connections itself. */
 struct s3_message {
@@ -46,10 +49,11 @@ struct s3_options {
      * Retry-After asks. A repeated write can meet its own object: ERR_CONFLICT, or ERR_NOT_FOUND
      * from s3_upload_complete. A download is not repeated once it has begun. */
     uint64_t retry_ms;
-    bool require_condition;      /* never write without If-None-Match */
-    uint64_t stall_ms;           /* give up after this much silence; 0: 60 s */
-    bool (*stopping)(void *ctx); /* optional; polled about every 100 ms */
-    s3_transport_fn *transport;  /* optional; for bodies in memory, and without ETags */
+    bool require_condition;              /* never write without If-None-Match */
+    uint64_t stall_ms;                   /* give up after this much silence; 0: 60 s */
+    bool (*stopping)(void *ctx);         /* optional; polled about every 100 ms */
+    struct s3_connections **connections; /* optional; s3_open makes them if they are NULL */
+    s3_transport_fn *transport;          /* optional; for bodies in memory, and without ETags */
     void *ctx;
 };
 

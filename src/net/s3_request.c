@@ -27,6 +27,10 @@ struct s3 {
     bool lacks_conditions, keeps_versions;
 };
 
+struct s3_connections {
+    CURLM *multi;
+};
+
 struct exchange {
     struct s3 *s3;
     const struct s3_request *request;
@@ -36,6 +40,27 @@ struct exchange {
     long status; /* once the exchange has ended */
     bool stopped, unreadable, received;
 };
+
+/* libcurl keeps connections with the multi handle. Returns NULL without memory. */
+static CURLM *multi_of(struct s3_connections **kept)
+{
+    if (kept == NULL) {
+        return curl_multi_init();
+    }
+    *kept = *kept != NULL ? *kept : calloc(1, sizeof **kept);
+    if (*kept != NULL && (*kept)->multi == NULL) {
+        (*kept)->multi = curl_multi_init();
+    }
+    return *kept != NULL ? (*kept)->multi : NULL;
+}
+
+void s3_connections_free(struct s3_connections *connections)
+{
+    if (connections != NULL) {
+        (void)curl_multi_cleanup(connections->multi);
+        free(connections);
+    }
+}
 
 int s3_open(struct s3 **out, const struct s3_options *options, struct err *e)
 {
@@ -52,7 +77,7 @@ int s3_open(struct s3 **out, const struct s3_options *options, struct err *e)
     struct s3 *s3 = malloc(sizeof *s3);
     if (s3 != NULL) {
         *s3 = (struct s3){.options = *options, .easy = outbound_new_handle()};
-        s3->multi = s3->easy != NULL ? curl_multi_init() : NULL;
+        s3->multi = s3->easy != NULL ? multi_of(options->connections) : NULL;
     }
     if (s3 == NULL || s3->multi == NULL) {
         s3_close(s3);
@@ -66,7 +91,9 @@ void s3_close(struct s3 *s3)
 {
     if (s3 != NULL) {
         curl_easy_cleanup(s3->easy);
-        (void)curl_multi_cleanup(s3->multi);
+        if (s3->options.connections == NULL) {
+            (void)curl_multi_cleanup(s3->multi);
+        }
         free(s3);
     }
 }

@@ -259,6 +259,7 @@ static void end(struct deliver *d, bool left_behind)
         return;
     }
     deliver_slots_free(d);
+    (void)artifact_sinks_close(&d->sinks, 0);
     uploads_close(d->uploads);
     for (size_t i = 0; i < sizeof fds / sizeof *fds; i++) {
         if (fds[i] >= 0) {
@@ -292,6 +293,7 @@ int deliver_run(const struct deliver_options *options, bool *left_behind, struct
     memset(&d, 0, sizeof d);
     *left_behind = false;
     d.options = options;
+    d.sinks = ARTIFACT_SINKS_OF(options->data);
     d.choose_now = true;
     d.lock_fd = d.signal_fd = d.stop_ep = d.wait_ep = -1;
     d.watch_fd = d.request_fd = d.finished_fd = -1;

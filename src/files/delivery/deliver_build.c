@@ -83,7 +83,7 @@ static int place(void *ctx, struct artifact_sink *out, struct err *e)
     const struct delivery_artifact *a = &s->work.artifact;
     int r = deleted_project_check_file(s->d->options->data, a->project, a->accepted_at, e);
 
-    r = r != 0 ? r : artifact_sink_read(s->d->options->data, slice_cstr(a->project), out, e);
+    r = r != 0 ? r : artifact_sinks_read(&s->d->sinks, slice_cstr(a->project), out, e);
     if (r != 0) {
         return r;
     }

@@ -69,8 +69,9 @@ struct deliver_slot {
     atomic_uint file_at; /* which file is under way, from 1; 0: none */
     /* The thread's. */
     struct delivery_work work;
-    void *piece; /* ARTIFACT_PIECE_BYTES */
-    int result;  /* of a build: 0, ERR_, PACKAGE_STOPPED; of a purge: 0, ERR_ */
+    void *piece;                        /* ARTIFACT_PIECE_BYTES */
+    struct s3_connections *connections; /* made for the first package that goes to S3 */
+    int result; /* of a build: 0, ERR_, PACKAGE_STOPPED; of a purge: 0, ERR_ */
     struct err why;
     const char *way_out; /* of a build that only a person can mend; NULL: it is tried again */
     enum purge_outcome purge;
@@ -126,6 +127,7 @@ struct deliver {
     int64_t choose_due_ms;
     struct uploads *uploads;
     struct delivery_index *index;
+    struct artifact_sinks sinks; /* the projects' settings */
     struct ledger ledger;
     struct archiver *archiver;
     struct deliver_doubt doubt;
@@ -182,8 +184,8 @@ int deliver_plans(struct deliver *d, struct err *e) MUST_CHECK;
 /* Makes packages of what waits, where it is time for them. */
 int deliver_choose(struct deliver *d, struct err *e) MUST_CHECK;
 /* How the project's packages are filled. Errors are those of artifact_sink_read. */
-int deliver_merge_rule(const struct deliver *d, const char *project,
-                       struct delivery_merge_rule *out, struct err *e) MUST_CHECK;
+int deliver_merge_rule(struct deliver *d, const char *project, struct delivery_merge_rule *out,
+                       struct err *e) MUST_CHECK;
 
 /* deliver_request.c: does what the files in requests/ ask for, and removes them. */
 int deliver_requests(struct deliver *d, struct err *e) MUST_CHECK;

@@ -21,12 +21,13 @@
 #include "os/os.h"
 #include "store/paused.h"
 
-#define SCAN_EVERY_MS     UINT64_C(3600000)
-#define SCAN_UNWATCHED_MS UINT64_C(5000)
-#define SCAN_SHARE        10u /* of millions of receipts: most of the time is for delivering them */
-#define WAIT_MS_MAX       INT64_C(30000) /* clocks may be set: due times are looked at again */
-#define WATCH_MS          INT64_C(1000)  /* while something is running */
-#define PAUSED_MS         500            /* between two looks at DATA/paused */
+#define SCAN_EVERY_MS          UINT64_C(3600000)
+#define SCAN_UNWATCHED_MS      UINT64_C(5000)
+#define SCAN_SHARE             10u /* of millions of receipts: most of the time is for delivering them */
+#define SETTINGS_CONNECTION_MS 500
+#define WAIT_MS_MAX            INT64_C(30000) /* clocks may be set: due times are looked at again */
+#define WATCH_MS               INT64_C(1000)  /* while something is running */
+#define PAUSED_MS              500            /* between two looks at DATA/paused */
 
 /* Kinds of due work. */
 static const struct deliver_step *step_of(enum delivery_task task)
@@ -254,6 +255,10 @@ static void wait_for_work(struct deliver *d)
     uint64_t now_ns = os_clock_mono_ns();
     int64_t wait_ms = anything_runs(d) || d->news ? WATCH_MS : WAIT_MS_MAX;
 
+    if (artifact_sinks_close(&d->sinks, SETTINGS_CONNECTION_MS) &&
+        wait_ms > SETTINGS_CONNECTION_MS) {
+        wait_ms = SETTINGS_CONNECTION_MS;
+    }
     if (d->work_due_ms - now_ms < wait_ms) {
         wait_ms = d->work_due_ms > now_ms ? d->work_due_ms - now_ms : 0;
     }

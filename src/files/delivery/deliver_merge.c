@@ -116,11 +116,11 @@ int deliver_plans(struct deliver *d, struct err *e)
 
 /* ---- new ones ---- */
 
-int deliver_merge_rule(const struct deliver *d, const char *project,
-                       struct delivery_merge_rule *out, struct err *e)
+int deliver_merge_rule(struct deliver *d, const char *project, struct delivery_merge_rule *out,
+                       struct err *e)
 {
     struct artifact_sink to;
-    int r = artifact_sink_read(d->options->data, slice_cstr(project), &to, e);
+    int r = artifact_sinks_read(&d->sinks, slice_cstr(project), &to, e);
 
     *out = (struct delivery_merge_rule){0};
     if (r == 0 && strcmp(to.packager, DELIVERY_MERGEWARC) == 0) {

@@ -70,7 +70,7 @@ static void check_destination(struct deliver_slot *s)
         keep_unchecked(s, ARTIFACT_PLACE, "this version does not support its sink");
         return;
     }
-    if (artifact_sink_read(s->d->options->data, slice_cstr(plan->project), &now, &ignored) == 0 &&
+    if (artifact_sinks_read(&s->d->sinks, slice_cstr(plan->project), &now, &ignored) == 0 &&
         strcmp(now.sink, plan->to.sink) == 0 && s3_location_equal(&now.s3, &plan->to.s3)) {
         job.credentials_file = now.credentials_file;
     }
@@ -84,7 +84,7 @@ static void check_destination(struct deliver_slot *s)
 
 static int read_retention(struct deliver_slot *s, struct retention_policy *policy)
 {
-    int r = retention_policy_read(s->d->options->data, &s->work.artifact, policy, &s->why);
+    int r = retention_policy_read(&s->d->sinks, &s->work.artifact, policy, &s->why);
 
     s->retention_end_ms = retention_end_ms(
         s->work.verified_at, retention_effective_ms(policy, s->work.plan.retention_ms));

@@ -24,7 +24,7 @@ static int revise(struct deliver *d, const struct delivery_work *work, struct de
         r = deleted_project_check_file(d->options->data, first.project, first.accepted_at, e);
     }
     if (r == 0) {
-        r = artifact_sink_read(d->options->data, slice_cstr(first.project), &settings, e);
+        r = artifact_sinks_read(&d->sinks, slice_cstr(first.project), &settings, e);
     }
     if (r == 0) {
         r = deliver_folder_fill(d->uploads, first.object_id, work->plan.members > 0, &settings, e);

@@ -74,7 +74,7 @@ static int reschedule(struct deliver *d, bool *damaged, struct err *e)
     struct retention_rules rules;
 
     memcpy(now.project, state->queue.ptr + state->queue.len - NAME_SIZE, NAME_SIZE);
-    int r = retention_rules_read(d->options->data, now.project, &rules, e);
+    int r = retention_rules_read(&d->sinks, now.project, &rules, e);
     char *before = find_applied(state, now.project);
     now.rules = retention_rules_checksum(&rules);
     if (before == NULL ||

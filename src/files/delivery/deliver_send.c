@@ -66,6 +66,7 @@ void deliver_job_begin(struct deliver_slot *s)
     s->job.file = s->file;
     s->job.file_count = DELIVERY_FILES_MAX;
     s->job.piece = s->piece;
+    s->job.connections = &s->connections;
     s->job.stopping = deliver_slot_stopping;
     s->job.progress = deliver_slot_progress;
     s->job.ctx = s;
@@ -191,7 +192,7 @@ static void use_current_retention(struct deliver_slot *s)
     struct retention_policy policy;
     struct err ignored = {0};
 
-    if (retention_policy_read(s->d->options->data, &s->work.artifact, &policy, &ignored) != 0) {
+    if (retention_policy_read(&s->d->sinks, &s->work.artifact, &policy, &ignored) != 0) {
         s->d->retention.current = false;
         buf_clear(&s->d->retention.applied);
     }

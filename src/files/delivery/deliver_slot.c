@@ -19,6 +19,7 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "files/delivery/deliver_internal.h"
+#include "net/s3.h"
 #include "os/os.h"
 
 #define SHOW_EVERY_NS NS_PER_S
@@ -138,6 +139,7 @@ void deliver_slots_free(struct deliver *d)
         thread_join(s->thread);
         mutex_destroy(&s->lock);
         cond_destroy(&s->change);
+        s3_connections_free(s->connections);
         free(s->piece);
         free(s);
     }

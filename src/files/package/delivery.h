@@ -8,6 +8,7 @@
 #ifndef ARTIFACT_PACKAGE_DELIVERY_H
 #define ARTIFACT_PACKAGE_DELIVERY_H
 
+#include <pthread.h>
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -155,6 +156,19 @@ int delivery_totals_put(const char *data, struct buf *b, struct err *e) MUST_CHE
  * artifacts. */
 int artifact_sink_read(const char *data, struct slice project, struct artifact_sink *out,
                        struct err *e) MUST_CHECK;
+/* The same for many reads, from any thread: they share a connection. */
+struct artifact_sinks {
+    const char *data;
+    pthread_mutex_t lock;
+    struct sqlite3 *db;
+    uint64_t opened_ns;
+};
+#define ARTIFACT_SINKS_OF(directory) \
+    ((struct artifact_sinks){.data = (directory), .lock = PTHREAD_MUTEX_INITIALIZER})
+int artifact_sinks_read(struct artifact_sinks *from, struct slice project,
+                        struct artifact_sink *out, struct err *e) MUST_CHECK;
+/* Closes a connection that is at least this old. The server may replace the file, or need it alone. Returns whether one stays open. */
+bool artifact_sinks_close(struct artifact_sinks *from, uint64_t age_ms);
 /* Sets that ERR_NOT_FOUND. Stored, its text marks the packages that wait for the project. */
 int artifact_sink_missing(struct slice project, struct err *e);
 

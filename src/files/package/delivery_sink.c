@@ -4,8 +4,10 @@
  * Power failure: nothing is written. */
 #include <stdio.h>
 
+#include "base/thread.h"
 #include "files/package/delivery.h"
 #include "files/package/delivery_reader.h"
+#include "os/os.h"
 #include "store/destination/settings.h"
 #include "store/store.h"
 
@@ -36,18 +38,47 @@ static int look(struct sqlite3 *db, struct slice project, struct artifact_sink *
     return r;
 }
 
+int artifact_sinks_read(struct artifact_sinks *from, struct slice project,
+                        struct artifact_sink *out, struct err *e)
+{
+    int r = 0;
+
+    memset(out, 0, sizeof *out);
+    mutex_lock(&from->lock);
+    if (from->db == NULL) {
+        r = delivery_reader_open(from->data, STORE_FILE, &from->db, e);
+        from->opened_ns = os_clock_mono_ns();
+    }
+    if (r == 0) {
+        r = from->db == NULL ? ERR_NOT_FOUND : look(from->db, project, out, e);
+    }
+    mutex_unlock(&from->lock);
+    if (r != 0 && r != ERR_NOT_FOUND) {
+        (void)artifact_sinks_close(from, 0);
+    }
+    return r == ERR_NOT_FOUND ? artifact_sink_missing(project, e) : r;
+}
+
+bool artifact_sinks_close(struct artifact_sinks *from, uint64_t age_ms)
+{
+    mutex_lock(&from->lock);
+    if (from->db != NULL && os_clock_mono_ns() - from->opened_ns >= age_ms * 1000000) {
+        sqlite3_close(from->db);
+        from->db = NULL;
+    }
+    bool open = from->db != NULL;
+    mutex_unlock(&from->lock);
+    return open;
+}
+
 int artifact_sink_read(const char *data, struct slice project, struct artifact_sink *out,
                        struct err *e)
 {
-    struct sqlite3 *db = NULL;
-    int r = delivery_reader_open(data, STORE_FILE, &db, e);
+    struct artifact_sinks once = ARTIFACT_SINKS_OF(data);
+    int r = artifact_sinks_read(&once, project, out, e);
 
-    memset(out, 0, sizeof *out);
-    if (r == 0) {
-        r = db == NULL ? ERR_NOT_FOUND : look(db, project, out, e);
-    }
-    sqlite3_close(db);
-    return r == ERR_NOT_FOUND ? artifact_sink_missing(project, e) : r;
+    (void)artifact_sinks_close(&once, 0);
+    return r;
 }
 
 int artifact_sink_missing(struct slice project, struct err *e)

@@ -21,11 +21,11 @@
 enum { AFTER, THROUGH, MS, RETROACTIVE, CONSUMERS_REMOVE, COLUMNS };
 
 /* Leaves *out alone if the project has no destination. */
-static int read_current(const char *data, const char *project, struct retention_policy *out,
-                        struct err *e)
+static int read_current(struct artifact_sinks *sinks, const char *project,
+                        struct retention_policy *out, struct err *e)
 {
     struct artifact_sink settings;
-    int r = artifact_sink_read(data, slice_cstr(project), &settings, e);
+    int r = artifact_sinks_read(sinks, slice_cstr(project), &settings, e);
 
     if (r == 0) {
         *out = (struct retention_policy){.known = true,
@@ -126,8 +126,10 @@ int retention_record_deletion(const char *data, const char *project, int64_t cut
     struct retention_rules rules = {0};
     struct buf text = {0};
     const struct retention_policy *p = &rules.current;
-    int r = read_current(data, project, &rules.current, e);
+    struct artifact_sinks sinks = ARTIFACT_SINKS_OF(data);
+    int r = read_current(&sinks, project, &rules.current, e);
 
+    (void)artifact_sinks_close(&sinks, 0);
     if (r == ERR_CORRUPT) { /* damaged settings do not prevent the deletion; the files stay */
         rules.current = (struct retention_policy){.known = true};
         r = 0;
@@ -157,14 +159,14 @@ int retention_record_deletion(const char *data, const char *project, int64_t cut
 
 /* ---- policies ---- */
 
-int retention_rules_read(const char *data, const char *project, struct retention_rules *out,
-                         struct err *e)
+int retention_rules_read(struct artifact_sinks *sinks, const char *project,
+                         struct retention_rules *out, struct err *e)
 {
     /* A deletion writes the record, then the cutoff, and then removes the settings. Reading in the
      * opposite order finds the policy in one place or the other. */
     *out = (struct retention_rules){0};
-    int r = read_current(data, project, &out->current, e);
-    return r != 0 ? r : read_deleted(data, project, out, e);
+    int r = read_current(sinks, project, &out->current, e);
+    return r != 0 ? r : read_deleted(sinks->data, project, out, e);
 }
 
 void retention_rules_free(struct retention_rules *rules)
@@ -198,11 +200,11 @@ struct retention_policy retention_policy_of(const struct retention_rules *rules,
     return accepted_at > rules->cutoff ? rules->current : (struct retention_policy){0};
 }
 
-int retention_policy_read(const char *data, const struct delivery_artifact *file,
+int retention_policy_read(struct artifact_sinks *sinks, const struct delivery_artifact *file,
                           struct retention_policy *out, struct err *e)
 {
     struct retention_rules rules;
-    int r = retention_rules_read(data, file->project, &rules, e);
+    int r = retention_rules_read(sinks, file->project, &rules, e);
 
     *out = r == 0 ? retention_policy_of(&rules, file->accepted_at) : (struct retention_policy){0};
     retention_rules_free(&rules);

@@ -28,14 +28,14 @@ struct retention_rules {
 };
 
 /* Unreadable settings are an error, never a default. Free *out in every case. */
-int retention_rules_read(const char *data, const char *project, struct retention_rules *out,
-                         struct err *e) MUST_CHECK;
+int retention_rules_read(struct artifact_sinks *sinks, const char *project,
+                         struct retention_rules *out, struct err *e) MUST_CHECK;
 void retention_rules_free(struct retention_rules *rules);
 uint32_t retention_rules_checksum(const struct retention_rules *rules);
 struct retention_policy retention_policy_of(const struct retention_rules *rules,
                                             int64_t accepted_at);
 /* The same for a single file. */
-int retention_policy_read(const char *data, const struct delivery_artifact *file,
+int retention_policy_read(struct artifact_sinks *sinks, const struct delivery_artifact *file,
                           struct retention_policy *out, struct err *e) MUST_CHECK;
 
 /* A package's retention, given the one in its plan; -1 means forever. */

@@ -44,6 +44,8 @@ struct artifact_endpoints {
     const char *user_agent;       /* name, version and where we can be reached */
 };
 
+struct s3_connections;
+
 struct artifact_job {
     const char *data;             /* the data directory; NULL: no disk is remembered */
     const char *package_id;       /* 64 hex digits */
@@ -65,6 +67,8 @@ struct artifact_job {
     const struct artifact_file *file; /* the canary last: adapters that care send it first */
     unsigned file_count;
     void *piece; /* ARTIFACT_PIECE_BYTES for the adapter's use during the call */
+    /* Optional. Where the s3 sink keeps its connections for this thread's next call. */
+    struct s3_connections **connections;
     /* True when the process is to end: the adapter gives up between two pieces. */
     bool (*stopping)(void *ctx);
     /* May be NULL: bytes of the package that were handed over so far, and which file is under way.

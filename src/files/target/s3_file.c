@@ -210,6 +210,7 @@ static int upload_multipart(struct parts *p, struct err *e)
         return err_set(e, ERR_NO_MEMORY, "out of memory for a multipart upload");
     }
     p->patient = *f->options;
+    p->patient.connections = NULL; /* other threads use these options */
     p->patient.retry_ms = MULTIPART_RETRY_MS;
     int r = s3_upload_abort_all(f->s3, f->key, e);
     r = r != 0 ? r : s3_upload_begin(f->s3, f->key, &upload, e);

@@ -93,6 +93,7 @@ static int deliver_files(const struct artifact_job *job, const struct archive_ke
                          bool check_only, struct artifact_verdict *out, struct err *e)
 {
     const struct s3_options options = {.location = job->s3,
+                                       .connections = job->connections,
                                        .access_key = keys->access,
                                        .secret_key = keys->secret,
                                        .session_token = keys->token,
