@@ -34,18 +34,44 @@ static void print_what(struct slice item)
     }
 }
 
+static void end_line(struct slice item)
+{
+    if (json_member(item, SLICE("next_attempt_at"), &(struct slice){0})) {
+        api_print(item, "  next at {next_attempt_at}");
+    }
+    output_put(SLICE("\n"));
+}
+
+/* Prints a line for each file of a merged package that --name found. Returns whether there is one. */
+static bool print_found_members(struct slice item)
+{
+    struct slice package = api_text(item, "package");
+    struct json_iter members = json_iter_array(api_text(package, "members"));
+    bool found = false;
+
+    for (struct slice member; json_next_element(&members, &member);) {
+        if (api_text(member, "filename").len > 0) {
+            found = true;
+            api_print_member(member, "object_id");
+            api_print(item, "  {project}  {state}  ");
+            api_print(member, "{size} bytes  {filename}");
+            end_line(item);
+        }
+    }
+    return found;
+}
+
 void deliveries_print_row(void *ctx, struct slice item)
 {
     static const char *const reasons[] = {"error", "way_out", "purge_error"};
     struct slice value;
 
     (void)ctx;
-    api_print(item, "{object_id}  {project}  {state}  {size_bytes} bytes  ");
-    print_what(item);
-    if (json_member(item, SLICE("next_attempt_at"), &value)) {
-        api_print(item, "  next at {next_attempt_at}");
+    if (!print_found_members(item)) {
+        api_print(item, "{object_id}  {project}  {state}  {size_bytes} bytes  ");
+        print_what(item);
+        end_line(item);
     }
-    output_put(SLICE("\n"));
     for (size_t i = 0; i < sizeof reasons / sizeof *reasons; i++) {
         if (json_member(item, slice_cstr(reasons[i]), &value)) {
             output_put(SLICE("    "));

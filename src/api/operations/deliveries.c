@@ -148,7 +148,8 @@ static const struct field delivery[] = {
     FIELD(TIME, "purge_after", "When the local copy is due for removal", .optional = true),
     FIELD(TIME, "purged_at", "When the local copy was removed", .optional = true),
     FIELD(TEXT, "purge_error", "Why removing it failed", .optional = true),
-    FIELD(OBJECT, "package", "Packager, build state and members"),
+    FIELD(OBJECT, "package",
+          "Packager, build state and members; those that `name` finds have a filename"),
     {0}};
 
 static const struct field input[] = {

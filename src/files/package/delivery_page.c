@@ -144,7 +144,7 @@ static bool name_matches(const struct reading *rd, const char *filename)
 }
 
 /* Of a merged package: which artifacts it is made of, and where each is in it. *matches: one of the
- * package's files has the name that is searched for. */
+ * package's files has the name that is searched for. Those that do are listed with it. */
 static int list_members(struct reading *rd, bool *matches, struct err *e)
 {
     struct sqlite3_stmt *st = rd->members;
@@ -158,12 +158,19 @@ static int list_members(struct reading *rd, bool *matches, struct err *e)
     buf_clear(b);
     buf_put_char(b, '[');
     db_bind_text(st, 1, slice_cstr(rd->view.package_id));
-    db_bind_int(st, 2, *matches ? 0 : 1); /* whether names are needed */
+    db_bind_int(st, 2, rd->q->name != NULL); /* whether names are needed */
     r = db_step(st, "read members", e);
     while (r > 0) {
-        *matches = *matches || name_matches(rd, (const char *)sqlite3_column_text(st, 3));
+        bool found =
+            rd->q->name != NULL && name_matches(rd, (const char *)sqlite3_column_text(st, 3));
+
+        *matches = *matches || found;
         buf_put_cstr(b, b->len > 1 ? ",{\"object_id\":" : "{\"object_id\":");
         json_put_string(b, db_column(st, 0));
+        if (found) {
+            buf_put_cstr(b, ",\"filename\":");
+            json_put_string(b, db_column(st, 3));
+        }
         buf_printf(b, ",\"offset\":%lld,\"size\":%lld}", (long long)sqlite3_column_int64(st, 1),
                    (long long)sqlite3_column_int64(st, 2));
         r = db_step(st, "read members", e);

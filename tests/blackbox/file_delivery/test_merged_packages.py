@@ -88,6 +88,17 @@ def test_hole_7_9_11_many_files_go_as_one(world, workdir):
     assert len(list((restored / "packages").glob("*.warc.zst"))) == len(packages) - 1
 
 
+def test_a_search_by_name_prints_the_file_and_not_its_package(world):
+    world.fill(1 << 20, 1 << 20, "1h")
+    files = accept_warcs(world, random.Random(SEED), 3)
+    world.fill(1 << 20, 1 << 20, "1s")
+    wait_for(lambda: world.states() == {"sealed": 1}, "a package")
+    for n in 0, 2:
+        line = world.server.cli("deliveries", "files", "--name", f"A {n}.warc", check=0).stdout.splitlines()[0]
+        assert line.startswith(files[n].id) and f"  a {n}.warc.zst" in line
+    assert "3 files in one" in world.server.cli("deliveries", "files", check=0).stdout
+
+
 def test_verify_sees_what_is_wrong_with_a_payload(world):
     world.fill(1 << 20, 1 << 20, "1s")
     files = accept_warcs(world, random.Random(SEED), 3)
