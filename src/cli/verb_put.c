@@ -1,6 +1,7 @@
 /* tallyman put: hands files to the artifact door and prints a receipt for each.
  *
- * What happens to one file is in tus_job.c. The files are taken one after the other, and one that
+ * What happens to one file is in tus_job.c. The files are reported one after the other, while
+ * put_ahead.c sends the next small ones. One that
  * fails does not keep the next from being tried; a signal ends it after the one it hits. Exit code
  * 0 says that there is a receipt on standard output for every file. */
 #include <stdio.h>
@@ -9,6 +10,7 @@
 #include "cli/command.h"
 #include "cli/verbs.h"
 #include "client/client.h"
+#include "client/put_ahead.h"
 #include "client/put_list.h"
 #include "client/put_metadata.h"
 #include "client/tus_job.h"
@@ -47,18 +49,26 @@ static bool take_metadata(struct tus_job *j, const struct arg_texts *options)
 /* Returns how many receipts were printed. With j->defer, appends the files to *later instead. */
 static size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct buf *later)
 {
+    struct put_ahead *ahead = j->spool == NULL ? put_ahead_new(j, c) : NULL;
+    struct slice rest = files;
     size_t printed = 0;
 
-    for (const char *path, *name; put_input_next(&files, &path, &name);) {
+    for (const char *path, *name; put_input_next(&rest, &path, &name); files = rest) {
+        struct tus_attempt *sent = put_ahead_take(ahead, files);
+
         j->deferred = false;
-        if (interrupt_came()) {
+        if (sent == NULL && interrupt_came()) {
             tus_job_skip(j, j->spool != NULL ? "-" : path);
-        } else if (tus_job_put(j, c, path, name) && !j->deferred) {
-            printed++;
-        } else if (j->deferred) {
+            continue;
+        }
+        bool done = sent != NULL ? tus_job_finish(j, c, path, sent) : tus_job_put(j, c, path, name);
+        if (j->deferred) {
             put_input_append(later, path, name);
+        } else if (done) {
+            printed++;
         }
     }
+    put_ahead_free(ahead);
     return printed;
 }
 

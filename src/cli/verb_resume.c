@@ -187,8 +187,8 @@ static int run(struct tus_job *j, const struct args *args)
     }
     size_t pending = put_list_clean(j->dir.ptr);
     if (pending > 0) {
-        output_error(VERB, "files still to upload: %zu; resume without operands sends them",
-                     pending);
+        output_error(VERB, "files still to upload: %zu%s", pending,
+                     args->operand_count > 0 ? "; resume without operands sends them" : "");
     }
     buf_free(&names.text);
     return code;

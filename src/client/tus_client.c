@@ -288,9 +288,10 @@ static enum step send_rest(struct tus_upload *u, uint64_t offset, struct tus_ans
                            struct tus_answer *receipt)
 {
     char line[64];
+    bool no_expect = u->no_expect > 0 || u->content->size < TUS_SMALL_BYTES;
     (void)snprintf(line, sizeof line, "Upload-Offset: %llu", (unsigned long long)offset);
     const char *const headers[] = {TUS_HEADER, "Content-Type: application/offset+octet-stream",
-                                   line, u->no_expect ? "Expect:" : NULL, NULL};
+                                   line, no_expect ? "Expect:" : NULL, NULL};
     const struct tus_request req = {.method = TUS_PATCH,
                                     .url = u->session.upload_url,
                                     .headers = headers,

@@ -2,7 +2,7 @@
  * (spec/artifacts.md sections 4, 5 and 13), and keeps a session file meanwhile, so that a later
  * process can go on.
  *
- * One thread; everything blocks, and looks at interrupt.h often. Memory is bounded whatever the
+ * One thread for each upload; everything blocks, and looks at interrupt.h often. Memory is bounded whatever the
  * file's size. Nothing here needs a token, and none is sent. */
 #ifndef CLIENT_TUS_CLIENT_H
 #define CLIENT_TUS_CLIENT_H
@@ -22,7 +22,8 @@
 #define TUS_ID_MAX          256
 #define TUS_PATH_MAX        4096
 #define TUS_FILENAME_MAX    1024
-#define TUS_METADATA_MAX    6144 /* leaves room for the reserved keys in the server's 8,192 */
+#define TUS_METADATA_MAX    6144       /* leaves room for the reserved keys in the server's 8,192 */
+#define TUS_SMALL_BYTES     (1u << 20) /* below this, round trips take longer than the content */
 #define TUS_RECEIPT_MAX     8192
 
 /* ---- a file and its digest: tus_client_hash.c ---- */

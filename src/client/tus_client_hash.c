@@ -46,6 +46,16 @@ static int read_all(const struct tus_content *c, struct blake3 *h, void *piece, 
     return r;
 }
 
+static bool is_link(const char *name)
+{
+    int fd = os_open(name, O_RDONLY | O_NONBLOCK | O_NOFOLLOW, 0);
+
+    if (fd >= 0) {
+        (void)os_close(fd);
+    }
+    return fd == -ELOOP;
+}
+
 int tus_content_open(struct tus_content *c, const char *name, struct err *e)
 {
     struct os_stat st;
@@ -54,6 +64,12 @@ int tus_content_open(struct tus_content *c, const char *name, struct err *e)
     *c = (struct tus_content){.fd = -1, .name = name};
     /* Non-blocking, so that a pipe without a writer is refused and not waited for. */
     int fd = os_open(name, O_RDONLY | O_NONBLOCK, 0);
+    if (fd == -ENOENT && is_link(name)) {
+        return err_set(e, ERR_NOT_FOUND,
+                       "%.200s: is a link without a target; remove or repair it, then repeat the "
+                       "command",
+                       name);
+    }
     if (fd < 0) {
         return err_os(e, fd, "open", name);
     }

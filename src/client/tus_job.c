@@ -8,6 +8,7 @@
  * they would be refused again. */
 #include "client/tus_job.h"
 
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -248,10 +249,27 @@ bool tus_job_target(const struct tus_job *j, const struct client *c, struct tus_
     return ok && snprintf(s->project, sizeof s->project, "%s", j->project) < (int)sizeof s->project;
 }
 
-/* Looks for the session that an earlier run has left. ERR_NOT_FOUND: there is none. */
-static int find_session(const struct tus_job *j, struct tus_session *s, struct tus_kept *kept,
-                        struct err *e)
+__attribute__((format(printf, 3, 4))) static void
+note(const struct tus_job *j, struct tus_attempt *a, const char *format, ...)
 {
+    char text[1024];
+    va_list args;
+
+    va_start(args, format);
+    (void)vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    if (a->quiet) {
+        buf_put(&a->notes, text, strlen(text) + 1);
+    } else {
+        output_error(j->target.verb, "%s", text);
+    }
+}
+
+/* Looks for the session that an earlier run has left. ERR_NOT_FOUND: there is none. */
+static int find_session(const struct tus_job *j, struct tus_attempt *a, struct err *e)
+{
+    struct tus_session *s = &a->upload.session;
+    struct tus_kept *kept = &a->kept;
     char name[TUS_SESSION_NAME_LEN + 1];
     char path[TUS_PATH_MAX];
     struct tus_session found;
@@ -269,7 +287,7 @@ static int find_session(const struct tus_job *j, struct tus_session *s, struct t
         r = ERR_CORRUPT;
     }
     if (r == ERR_CORRUPT) {
-        output_error(j->target.verb, "%.300s is damaged and is not used", path);
+        note(j, a, "%.300s is damaged and is not used", path);
         return ERR_NOT_FOUND; /* the new one takes its place */
     }
     if (r == 0 && found.verified != s->verified) { /* the latest command decides */
@@ -284,63 +302,55 @@ static int find_session(const struct tus_job *j, struct tus_session *s, struct t
     return r;
 }
 
-static enum tus_end make_upload(const struct tus_job *j, struct tus_upload *u,
-                                struct tus_kept *kept)
+static enum tus_end make_upload(const struct tus_job *j, struct tus_attempt *a)
 {
+    struct tus_upload *u = &a->upload;
     struct err e = {0};
     if (!utf8_valid(slice_cstr(u->session.filename), NULL)) {
-        output_error(j->target.verb, "%.200s: the name is not UTF-8; each invalid byte becomes _",
-                     u->content->name);
+        note(j, a, "%.200s: the name is not UTF-8; each invalid byte becomes _", u->content->name);
     }
     enum tus_end end = tus_create(u);
     if (end == TUS_ACCEPTED && j->dir.len > 0 &&
-        tus_session_write(j->dir.ptr, &u->session, kept, &e) != 0) {
-        output_error(j->target.verb,
-                     "%s; if interrupted, this upload will restart from the beginning", e.text);
+        tus_session_write(j->dir.ptr, &u->session, &a->kept, &e) != 0) {
+        note(j, a, "%s; if interrupted, this upload will restart from the beginning", e.text);
     }
     return end;
 }
 
-static bool put_content(struct tus_job *j, struct tus_upload *u)
+static void send_content(const struct tus_job *j, struct tus_attempt *a)
 {
+    struct tus_upload *u = &a->upload;
     struct err e = {0};
-    struct tus_kept kept;
-    int r = find_session(j, &u->session, &kept, &e);
+    int r = find_session(j, a, &e);
     if (r != 0 && r != ERR_NOT_FOUND) {
-        output_error(j->target.verb, "%.200s: %s", u->content->name, e.text);
-        tell_failure(j, u->content->name, TUS_CODE_SESSION, e.text, NULL, NULL);
-        return false;
+        u->err = e;
+        a->code = TUS_CODE_SESSION;
+        return;
     }
     bool known = r == 0;
     enum tus_end end = TUS_GONE;
     bool resuming = j->project == NULL; /* then the server may have moved */
     if (known && tus_session_place(&u->session, u->client, resuming, &u->err) != 0) {
-        tus_session_remove(&kept);
+        tus_session_remove(&a->kept);
         known = false;
     }
     for (unsigned made = 0; end == TUS_GONE && (known || made < MADE_MAX); known = false) {
         if (!known) {
             made++;
-            end = make_upload(j, u, &kept);
+            end = make_upload(j, a);
             if (end != TUS_ACCEPTED) {
                 break;
             }
         }
         end = tus_send(u);
         if (end == TUS_GONE && made < MADE_MAX) {
-            output_error(j->target.verb,
-                         "%.200s: the server no longer has the upload (%s); starting over",
-                         u->content->name, u->err.text);
-            tus_session_remove(&kept);
+            note(j, a, "%.200s: the server no longer has the upload (%s); starting over",
+                 u->content->name, u->err.text);
+            tus_session_remove(&a->kept);
         }
     }
-    j->resumable = j->resumable || !u->rejected;
-    j->deferred = j->defer && end == TUS_ACCEPTED && kept.fd >= 0;
-    if (j->deferred) {
-        tus_session_leave(&kept);
-        return true;
-    }
-    return conclude(j, u, &kept, end);
+    a->end = end;
+    a->reached_server = true;
 }
 
 static bool fail_file(const struct tus_job *j, const char *name, const char *code,
@@ -351,30 +361,62 @@ static bool fail_file(const struct tus_job *j, const char *name, const char *cod
     return false;
 }
 
-/* `name` is the file as the user gave it. */
-static bool put_file(struct tus_job *j, struct client *c, const struct tus_session *s,
-                     const char *name)
+static void begin_attempt(struct tus_attempt *a, struct client *c, const char *name, bool quiet)
 {
-    const char *path = strcmp(name, "-") == 0 ? s->file : name;
-    struct err e = {0};
+    *a = (struct tus_attempt){.content = {.fd = -1, .name = name},
+                              .upload = {.client = c, .content = &a->content},
+                              .kept = {.fd = -1},
+                              .end = TUS_FAILED,
+                              .code = TUS_CODE_FILE,
+                              .quiet = quiet};
+}
+
+/* The attempt has its session's names. Its content's name is the file as the user gave it. */
+static void send_file(const struct tus_job *j, struct tus_attempt *a)
+{
+    struct tus_upload *u = &a->upload;
+    const char *name = a->content.name;
+    const char *path = strcmp(name, "-") == 0 ? u->session.file : name;
     struct os_stat st;
-    struct tus_content content;
-    struct tus_upload u = {.client = c, .content = &content, .session = *s};
-    bool done;
-    if (os_stat(path, &st) == 0 && tus_check_size(c, name, st.size, &e) != 0) {
-        return fail_file(j, name, codes[TUS_FAILED], &e);
+    if (os_stat(path, &st) == 0 && tus_check_size(u->client, name, st.size, &u->err) != 0) {
+        a->code = codes[TUS_FAILED];
+        return;
     }
-    if (tus_content_open(&content, path, &e) != 0) {
-        done = fail_file(j, name, TUS_CODE_FILE, &e);
-    } else {
-        content.name = name;
-        u.session.size_bytes = content.size;
-        memcpy(u.session.checksum, content.checksum, sizeof content.checksum);
-        done = put_content(j, &u);
+    int r = tus_content_open(&a->content, path, &u->err);
+    a->content.name = name;
+    if (r == 0) {
+        u->session.size_bytes = a->content.size;
+        memcpy(u->session.checksum, a->content.checksum, sizeof a->content.checksum);
+        send_content(j, a);
     }
-    tus_content_close(&content);
-    buf_free(&u.receipt);
-    return done;
+}
+
+void tus_attempt_free(struct tus_attempt *a)
+{
+    tus_session_leave(&a->kept);
+    tus_content_close(&a->content);
+    buf_free(&a->upload.receipt);
+    buf_free(&a->notes);
+}
+
+/* Prints the attempt's result, unless it is deferred. */
+static bool report(struct tus_job *j, struct tus_attempt *a)
+{
+    const char *name = a->content.name;
+    for (size_t at = 0; at < a->notes.len; at += strlen(a->notes.ptr + at) + 1) {
+        output_error(j->target.verb, "%s", a->notes.ptr + at);
+    }
+    if (!a->reached_server && strcmp(a->code, TUS_CODE_SESSION) == 0) {
+        output_error(j->target.verb, "%.200s: %s", name, a->upload.err.text);
+        tell_failure(j, name, a->code, a->upload.err.text, NULL, NULL);
+        return false;
+    }
+    if (!a->reached_server) {
+        return fail_file(j, name, a->code, &a->upload.err);
+    }
+    j->resumable = j->resumable || !a->upload.rejected;
+    j->deferred = j->defer && a->end == TUS_ACCEPTED && a->kept.fd >= 0;
+    return j->deferred || conclude(j, &a->upload, &a->kept, a->end);
 }
 
 void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e)
@@ -402,24 +444,46 @@ static bool recheck_deferred(const struct tus_job *j, struct tus_session *s)
     return unchanged;
 }
 
-bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const char *filename)
+static void attempt(const struct tus_job *j, struct tus_attempt *a, const char *file,
+                    const char *filename)
 {
-    const char *name = j->spool != NULL ? "-" : file;
-    struct tus_session s;
-    struct err e = {0};
-    if (!tus_job_target(j, c, &s) || !tus_job_absolute(file, s.file) ||
-        snprintf(s.filename, sizeof s.filename, "%s", filename) > TUS_FILENAME_MAX) {
-        (void)err_set(&e, ERR_USAGE, "%.200s: a name or path is too long", name);
-        return fail_file(j, name, TUS_CODE_FILE, &e);
+    struct tus_session *s = &a->upload.session;
+    if (!tus_job_target(j, a->upload.client, s) || !tus_job_absolute(file, s->file) ||
+        snprintf(s->filename, sizeof s->filename, "%s", filename) > TUS_FILENAME_MAX) {
+        (void)err_set(&a->upload.err, ERR_USAGE, "%.200s: a name or path is too long",
+                      a->content.name);
+    } else {
+        send_file(j, a);
     }
-    bool done = put_file(j, c, &s, name);
+}
+
+void tus_job_attempt(const struct tus_job *j, struct client *c, const char *file,
+                     const char *filename, struct tus_attempt *out)
+{
+    begin_attempt(out, c, file, true);
+    attempt(j, out, file, filename);
+}
+
+bool tus_job_finish(struct tus_job *j, struct client *c, const char *file, struct tus_attempt *a)
+{
+    a->upload.client = c;
+    bool done = report(j, a);
     if (j->deferred) {
-        put_input_append(&j->deferred_files, file, filename);
+        put_input_append(&j->deferred_files, file, a->upload.session.filename);
         j->deferred_count++;
     } else if (!j->defer && j->deferred_count > 0 && --j->deferred_count == 0) {
-        done = recheck_deferred(j, &s) && done;
+        done = recheck_deferred(j, &a->upload.session) && done;
     }
+    tus_attempt_free(a);
     return done;
+}
+
+bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const char *filename)
+{
+    struct tus_attempt a;
+    begin_attempt(&a, c, j->spool != NULL ? "-" : file, false);
+    attempt(j, &a, file, filename);
+    return tus_job_finish(j, c, file, &a);
 }
 
 /* ---- resume ---- */
@@ -442,8 +506,15 @@ bool tus_job_put_listed(struct tus_job *j, const struct tus_session *file)
 {
     struct client *c;
     struct err e = {0};
-    bool done = open_client(j, file, &c, &e) == 0 ? put_file(j, c, file, file->file)
-                                                  : fail_file(j, file->file, TUS_CODE_SESSION, &e);
+    struct tus_attempt a;
+    if (open_client(j, file, &c, &e) != 0) {
+        return fail_file(j, file->file, TUS_CODE_SESSION, &e);
+    }
+    begin_attempt(&a, c, file->file, false);
+    a.upload.session = *file;
+    send_file(j, &a);
+    bool done = report(j, &a);
+    tus_attempt_free(&a);
     client_close(c);
     return done;
 }

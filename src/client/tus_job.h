@@ -22,6 +22,18 @@ struct tus_job {
     char metadata[TUS_METADATA_MAX + 1]; /* put --meta, encoded */
 };
 
+/* One file, up to the point at which something is printed about it. */
+struct tus_attempt {
+    struct tus_content content;
+    struct tus_upload upload;
+    struct tus_kept kept;
+    enum tus_end end;
+    bool reached_server; /* false if the file or its session could not be used */
+    const char *code;    /* then the failure's code; upload.err has its text */
+    bool quiet;          /* `notes` takes its messages for standard error, each with a NUL */
+    struct buf notes;
+};
+
 #define TUS_JOB_RETRY_S 600
 
 /* Rows for the verbs' option tables. */
@@ -46,6 +58,13 @@ void tus_job_free(struct tus_job *j);
 /* Sends the file and prints its receipt; goes on with an upload of the same file, project and name
  * that was begun before. False: the reason is on standard error. */
 bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const char *filename);
+/* The same in two steps. The first prints nothing and does not change *j, so any thread may call it,
+ * with a client that does not retry. Pass *out to one of the next two. */
+void tus_job_attempt(const struct tus_job *j, struct client *c, const char *file,
+                     const char *filename, struct tus_attempt *out);
+bool tus_job_finish(struct tus_job *j, struct client *c, const char *file, struct tus_attempt *a);
+/* Leaves the session for another attempt. */
+void tus_attempt_free(struct tus_attempt *a);
 /* Reports that the file failed before it could be sent. */
 void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e);
 /* The same as tus_job_put for an entry of a saved list, which names its own server and project. */

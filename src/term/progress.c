@@ -13,6 +13,13 @@
 #define REDRAW_NS     UINT64_C(100000000)
 #define BAR_WIDTH     24
 
+static _Thread_local bool hidden;
+
+void progress_hide_in_thread(void)
+{
+    hidden = true;
+}
+
 void progress_start(struct progress *p, const char *label, enum progress_unit unit, uint64_t total)
 {
     *p = (struct progress){.label = label,
@@ -98,7 +105,7 @@ void progress_text(const struct progress *p, uint64_t done, uint64_t elapsed_ms,
 
 void progress_update(struct progress *p, uint64_t done)
 {
-    if (!p->enabled) {
+    if (!p->enabled || hidden) {
         return;
     }
     uint64_t now_ns = os_clock_mono_ns();
@@ -113,5 +120,7 @@ void progress_update(struct progress *p, uint64_t done)
 
 void progress_end(void)
 {
-    output_progress(SLICE(""));
+    if (!hidden) {
+        output_progress(SLICE(""));
+    }
 }

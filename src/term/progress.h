@@ -26,6 +26,8 @@ void progress_start(struct progress *p, const char *label, enum progress_unit un
  * same terminal, and with the time that is left. base bytes are done already. */
 void progress_start_silent(struct progress *p, const char *label, uint64_t total, uint64_t base);
 void progress_update(struct progress *p, uint64_t done);
+/* For a thread that may not write to the terminal: its later calls draw and erase nothing. */
+void progress_hide_in_thread(void);
 /* Erases the line. */
 void progress_end(void);
 

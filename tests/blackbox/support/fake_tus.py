@@ -78,7 +78,7 @@ class FakeTus(Fake):
         self.faults = list(faults)
         self.location = location
         self.uploads = {}
-        self.ids = (f"{n:032x}" for n in itertools.count(0xabc))
+        self.ids = map("{:032x}".format, itertools.count(0xabc))  # unlike a generator, safe for threads
         self.before_body = None
         self.expires = "Sat, 28 Nov 2093 10:00:00 GMT"
 

@@ -121,8 +121,8 @@ def test_usage_of_resume(sender):
 def test_json_tells_failures(sender, tmp_path):
     """A line a file, in their order, whatever became of it; a session where it can be gone on with."""
     good, refused, broken, absent = (sender.file(name=n) for n in ("good", "refused", "broken", "absent"))
-    refused.write_bytes(b"other bytes")
-    broken.write_bytes(BODY)
+    refused.write_bytes(bytes(2**20))  # large files go one at a time
+    broken.write_bytes(bytes(2**21))
     absent.unlink()
     faults = [("PATCH", Tweak(lambda r: r)), ("PATCH", Instead(422, text("ERR_CHECKSUM_MISMATCH"))), ("PATCH", Instead(403, read=0))]
     with FakeTus(tmp_path, faults) as fake:

@@ -19,7 +19,8 @@ def sender(workdir):
 
 
 def interrupt_third_of_six(sender, fake, number=signal.SIGKILL, options=()):
-    files = [sender.file(f"f{n}", b"content %d" % n) for n in range(6)]
+    """The files are large, so that they go one at a time."""
+    files = [sender.file(f"f{n}", (b"content %d" % n).ljust(2**20)) for n in range(6)]
     fake.faults = [("PATCH", Tweak(lambda reply: reply))] * 2 + [("PATCH", Stall(2))]
     with sender.start("put", "--project", "demo", *fake.options, *options, *files) as process:
         try:
@@ -94,18 +95,18 @@ def test_repeating_the_command_sends_nothing_twice(sender):
 def test_file_that_changed_since_its_receipt_is_sent_again(sender):
     with FakeTus() as fake:
         files, _ = interrupt_third_of_six(sender, fake)
-        files[0].write_bytes(b"content X")
+        files[0].write_bytes(b"content X".ljust(2**20))
         assert sender.put(fake, *files).returncode == 0
-    assert len(fake.accepted) == 7 and fake.accepted[3].data == b"content X"
+    assert len(fake.accepted) == 7 and fake.accepted[3].data.rstrip() == b"content X"
 
 
 def test_resume_sends_a_file_that_changed_since_its_receipt(sender):
     with FakeTus() as fake:
         files, _ = interrupt_third_of_six(sender, fake)
-        files[0].write_bytes(b"content X")
+        files[0].write_bytes(b"content X".ljust(2**20))
         files[1].touch()
         assert sender.run("resume").returncode == 0
-    assert len(fake.accepted) == 7 and fake.accepted[6].data == b"content X" and sender.left() == []
+    assert len(fake.accepted) == 7 and fake.accepted[6].data.rstrip() == b"content X" and sender.left() == []
 
 
 def meanwhile(action):
@@ -181,7 +182,7 @@ def test_resume_reports_a_missing_file_and_a_damaged_list(sender):
 
 
 def test_wrong_project_leaves_nothing_to_resume(sender):
-    with FakeTus(None, [("POST", Instead(404))] * 2) as fake:
+    with FakeTus(None, [("POST", Instead(404))] * 3) as fake:
         assert sender.put(fake, sender.file("a"), sender.file("b")).returncode == 1
     assert sender.left() == []
 
