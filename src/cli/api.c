@@ -3,6 +3,7 @@
 #include "cli/api.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "base/ensure.h"
@@ -150,7 +151,6 @@ void api_print_json(void *ctx, struct slice row)
 
 void table_begin(struct table *t, size_t columns)
 {
-    ensure(columns <= TABLE_COLUMNS_MAX);
     *t = (struct table){.columns = columns};
     buf_init(&t->text, 0);
     buf_init(&t->length, 0);
@@ -229,10 +229,10 @@ static void print_cell(struct slice text, size_t width, bool last)
 
 bool table_end(struct table *t)
 {
-    size_t own_widths[TABLE_COLUMNS_MAX] = {0};
+    size_t *own_widths = calloc(t->columns + 1, sizeof *own_widths);
     size_t *width = t->widths != NULL ? t->widths : own_widths;
     struct slice text;
-    bool ok = !t->text.failed && !t->length.failed;
+    bool ok = width != NULL && !t->text.failed && !t->length.failed;
     struct cells c = {.t = t};
     while (ok && next_cell(&c, &text)) {
         size_t column = (c.next - 1) % t->columns;
@@ -245,6 +245,7 @@ bool table_end(struct table *t)
         size_t column = (c.next - 1) % t->columns;
         print_cell(text, width[column], column + 1 == t->columns);
     }
+    free(own_widths);
     buf_free(&t->text);
     buf_free(&t->length);
     return ok;

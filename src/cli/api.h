@@ -38,8 +38,6 @@ api_row_fn api_print_json; /* on a line of its own */
 /* ---- a table on standard output ----
  * Columns are as wide as their widest cell, up to 100 characters; longer cells overflow.
  * Held in memory as a whole: for answers, which are bounded. */
-#define TABLE_COLUMNS_MAX 256
-
 struct table {
     size_t columns;
     struct buf text;   /* all cells, one after the other */

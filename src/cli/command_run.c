@@ -13,7 +13,8 @@
 #include "json/tolerant.h"
 #include "json/writer.h"
 
-#define FILE_BYTES_MAX (4u << 20)
+#define FILE_BYTES_MAX   (4u << 20)
+#define LIST_COLUMNS_MAX 256
 
 const char **command_value(struct command *c, const char *name)
 {
@@ -337,7 +338,7 @@ int command_run(struct command *c)
 {
     char next[COMMAND_NAME_SIZE];
     struct command page = *c;
-    size_t widths[TABLE_COLUMNS_MAX] = {0};
+    size_t widths[LIST_COLUMNS_MAX] = {0};
     char cursor[1024];
     int code = EXIT_DONE;
 

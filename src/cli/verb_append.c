@@ -368,6 +368,7 @@ int verb_append(int argc, char **argv)
         .about =
             "Sends the events in FILE (- is standard input): JSON objects or one array of them,\n"
             "in UTF-8 or UTF-16 with a BOM, plain or gzipped. Prints each stored batch's receipt.\n"
+            "An occurred_at with an offset, such as +01:00, is converted to UTC.\n"
             "Events from a pipe are sent within about a second, and when a signal arrives.\n"
             "Running it again on the same input is safe, even if the input has grown.\n",
         ARG_OPTIONS(options),

@@ -2,7 +2,7 @@
 #include <inttypes.h>
 
 #include "base/base64.h"
-#include "base/timefmt.h"
+#include "base/time_input.h"
 #include "cli/api.h"
 #include "cli/check.h"
 #include "cli/verbs.h"
@@ -14,6 +14,11 @@
 
 #define VERB          "check"
 #define VKEY_FILE_MAX 4096
+
+struct request {
+    const char *key, *since, *period_since, *period_until;
+    bool require_payload;
+};
 
 int check_failure(const char *verb, int code, const struct err *e)
 {
@@ -99,7 +104,7 @@ static void print_receipt(struct slice receipt)
     api_print(receipt, "issuer      {issuer}\n");
 }
 
-static void print_period(const struct log_proof *p)
+static void print_export(const struct log_proof *p, const struct log_period *period)
 {
     const struct log_event *first = &p->period.first, *last = &p->period.last;
     uint64_t events = p->period.events, absent = p->period.absent_payloads;
@@ -110,11 +115,18 @@ static void print_period(const struct log_proof *p)
                   first->observed_at, first->id);
     output_printf("last        index %" PRIu64 ", observed %s, event %s\n",
                   p->position + events - 1, last->observed_at, last->id);
+    if (period != NULL) {
+        events = period->events;
+        absent = period->absent_payloads;
+        output_printf("period      complete: %" PRIu64 " %s from %s until %s\n", events,
+                      events == 1 ? "event" : "events", period->since, period->until);
+    }
     output_printf("payloads    %" PRIu64 " verified, %" PRIu64 " absent\n", events - absent,
                   absent);
 }
 
-static void print_result(const struct log_proof *p, const struct log_proof *old)
+static void print_result(const struct log_proof *p, const struct log_period *period,
+                         const struct log_proof *old)
 {
     struct slice subject = buf_slice(&p->subject);
     char root[BASE64_LEN(SHA256_LEN)];
@@ -133,7 +145,7 @@ static void print_result(const struct log_proof *p, const struct log_proof *old)
                                      : "absent (erased or withheld), so not verified",
                       p->position);
     } else if (p->kind == PROOF_EXPORT) {
-        print_period(p);
+        print_export(p, period);
     } else {
         output_printf("verified    checkpoint\n");
     }
@@ -143,40 +155,87 @@ static void print_result(const struct log_proof *p, const struct log_proof *old)
     if (old != NULL) {
         output_printf("extends     the checkpoint of %" PRIu64 " events\n", old->size);
     }
+    if (p->kind == PROOF_EXPORT && period == NULL) {
+        output_printf("not shown   that the period's two ends are the right ones; "
+                      "--period-since and --period-until check that\n");
+    }
     if (p->kind == PROOF_EXPORT) {
-        output_printf("not shown   that the period's two ends are the right ones; compare them "
-                      "with the adjacent exports\n"
-                      "not shown   whether an absent payload was erased or withheld\n");
+        output_printf("not shown   whether an absent payload was erased or withheld\n");
     }
 }
 
-static int refuse_without_payload(const char *path, const struct log_proof *p, struct err *e)
+static int check_payloads(const char *path, const struct log_proof *p,
+                          const struct log_period *period, struct err *e)
 {
+    if (period != NULL ? period->absent_payloads == 0 : p->has_payload) {
+        return 0;
+    }
     if (p->kind == PROOF_EXPORT) {
-        return err_set(e, ERR_CORRUPT,
-                       "%.120s: %" PRIu64 " of %" PRIu64
-                       " payloads are absent (erased or withheld)",
-                       path, p->period.absent_payloads, p->period.events);
+        bool at_end = !p->period.first.has_payload || !p->period.last.has_payload;
+
+        return err_set(
+            e, ERR_CORRUPT,
+            "%.100s: %" PRIu64 " of %" PRIu64 " payloads are absent (erased or withheld)%s", path,
+            period != NULL ? period->absent_payloads : p->period.absent_payloads,
+            period != NULL ? period->events : p->period.events,
+            period == NULL && at_end
+                ? "; neighbours do not count if you give --period-since and --period-until"
+                : "");
     }
     return err_set(e, ERR_CORRUPT, "%.120s: %s", path,
                    p->kind == PROOF_INCLUSION ? "the payload is absent (erased or withheld)"
                                               : "it is not the proof of an event");
 }
 
-static int run(const char *path, const char *key, const char *since, bool require_payload)
+static int read_bound(const char *option, const char *text, char out[TIMEFMT_MS_LEN + 1],
+                      struct err *e)
+{
+    struct instant time = {0};
+
+    if (!time_input_parse(slice_cstr(text), &time)) {
+        return err_set(e, ERR_USAGE, "--%s: must be like " TIME_INPUT_FORMS, option);
+    }
+    timefmt_ms(out, time_input_observed_ms(time));
+    return 0;
+}
+
+static int read_period(const struct request *q, struct log_period *out, struct err *e)
+{
+    if (q->period_since == NULL || q->period_until == NULL) {
+        return err_set(e, ERR_USAGE, "a period needs both --period-since and --period-until");
+    }
+    int r = read_bound("period-since", q->period_since, out->since, e);
+
+    r = r != 0 ? r : read_bound("period-until", q->period_until, out->until, e);
+    if (r == 0 && strcmp(out->since, out->until) > 0) {
+        return err_set(e, ERR_USAGE, "--period-since is later than --period-until");
+    }
+    return r;
+}
+
+static int run(const char *path, const struct request *q)
 {
     struct note_verifier v;
     struct log_proof p = {0};
     struct log_proof old = {0};
+    struct log_period bounds = {0};
+    struct log_period *period = q->period_since != NULL || q->period_until != NULL ? &bounds : NULL;
     struct err e = {0};
-    int r = read_key(key, &v, &e);
+    int r = period != NULL ? read_period(q, period, &e) : 0;
 
-    r = r != 0 ? r : log_file_load(path, &v, &p, &e);
-    if (r == 0 && require_payload && !p.has_payload) {
-        r = refuse_without_payload(path, &p, &e);
+    r = r != 0 ? r : read_key(q->key, &v, &e);
+    r = r != 0 ? r : log_file_load(path, &v, period, &p, &e);
+    if (r == 0 && period != NULL) {
+        r = p.kind == PROOF_EXPORT
+                ? log_period_check(period, &p, &e)
+                : err_set(&e, ERR_CORRUPT, "%.120s: it is not an export, so it shows no period",
+                          path);
     }
-    if (r == 0 && since != NULL) {
-        r = log_file_load(since, &v, &old, &e);
+    if (r == 0 && q->require_payload) {
+        r = check_payloads(path, &p, period, &e);
+    }
+    if (r == 0 && q->since != NULL) {
+        r = log_file_load(q->since, &v, NULL, &old, &e);
         r = r != 0 ? r : check_files(&p, &old, &e);
     } else if (r == 0 && p.kind == PROOF_CONSISTENCY) {
         r = err_set(&e, ERR_USAGE,
@@ -184,7 +243,7 @@ static int run(const char *path, const char *key, const char *since, bool requir
                     p.position);
     }
     if (r == 0) {
-        print_result(&p, since != NULL ? &old : NULL);
+        print_result(&p, period, q->since != NULL ? &old : NULL);
     }
     log_proof_free(&p);
     log_proof_free(&old);
@@ -193,14 +252,15 @@ static int run(const char *path, const char *key, const char *since, bool requir
 
 int verb_check(int argc, char **argv)
 {
-    const char *key = NULL;
-    const char *since = NULL;
-    bool require_payload = false;
+    struct request q = {0};
     const struct arg_option options[] = {
-        OPTION_TEXT("vkey", &key, "KEY", "the server's verifier key, or a file that holds it"),
-        OPTION_TEXT("since", &since, "OLD",
+        OPTION_TEXT("vkey", &q.key, "KEY", "the server's verifier key, or a file that holds it"),
+        OPTION_TEXT("since", &q.since, "OLD",
                     "also verify that FILE extends the checkpoint in the file OLD"),
-        OPTION_SWITCH("require-payload", &require_payload,
+        OPTION_TEXT("period-since", &q.period_since, "TIME",
+                    "also verify that an export has every event stored from this time on"),
+        OPTION_TEXT("period-until", &q.period_until, "TIME", "and before this time"),
+        OPTION_SWITCH("require-payload", &q.require_payload,
                       "exit with 3 unless FILE proves events with all their payloads"),
     };
     const struct arg_verb verb = {
@@ -219,9 +279,9 @@ int verb_check(int argc, char **argv)
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;
     }
-    if (key == NULL) {
+    if (q.key == NULL) {
         output_error(VERB, "needs --vkey KEY; `tallyman head --vkey` prints it");
         return EXIT_USAGE;
     }
-    return output_close(VERB, run(args.operand[0], key, since, require_payload));
+    return output_close(VERB, run(args.operand[0], &q));
 }

@@ -72,7 +72,7 @@ static int show_checkpoint(const struct client_target *target, const struct sign
     struct note_verifier v = note_verifier_of(h->public_key);
     struct log_proof old = {0};
     struct err e = {0};
-    int r = since != NULL ? log_file_load(since, &v, &old, &e) : 0;
+    int r = since != NULL ? log_file_load(since, &v, NULL, &old, &e) : 0;
     int code = r != 0 ? check_failure(VERB, r, &e)
                       : fetch_checkpoint(target, &v, h->events, since != NULL ? &old : NULL);
 

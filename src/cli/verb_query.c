@@ -55,7 +55,7 @@ static bool print_table(struct slice body)
     while (json_next_element(&it, &item)) {
         columns++;
     }
-    if (it.bad || columns == 0 || columns > TABLE_COLUMNS_MAX) {
+    if (it.bad || columns == 0) {
         return false;
     }
     table_begin(&t, columns);
@@ -277,6 +277,7 @@ static int run(struct command *c)
         code = command_fail(c, EXIT_FAILED, "%s", e.text);
     } else if (strcmp(*format, "table") == 0) {
         *format = "json";
+        c->request.is_query = true;
         code = query_run_and_warn(c);
     } else {
         code = run_and_stream(c, *format);

@@ -2,59 +2,33 @@
  *
  * Pages are asked for as NDJSON and printed as they come; memory is bounded by one line. A page
  * ends in a record of its own: "page" with the cursor for the next one, or "error". When neither
- * comes, the answer was cut: only whole lines were printed, and the exit code is 1. The end is the
- * frontier that the first page saw, so a replay ends also while others append. Events must come in
+ * comes, the answer was cut: only whole lines were printed, and the replay continues after the last
+ * of them, within --retry. The end is the frontier that the first page saw, so a replay ends also
+ * while others append. Events must come in
  * rising order of their ids: a server (or a proxy) that mixes them up is noticed here and not in
- * the view somebody builds from them.
- *
- * With --proof, the first response is read only up to its first event. That event's proof is
- * printed ahead of it, and the proof's checkpoint is the end of the replay. */
+ * the view somebody builds from them. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/time_input.h"
 #include "base/uuid.h"
-#include "cli/event_filter.h"
-#include "cli/replay_proof.h"
+#include "cli/replay.h"
 #include "cli/verbs.h"
 #include "client/client.h"
 #include "history/proofs/log_export.h"
 #include "net/net.h"
+#include "os/os.h"
 #include "term/args.h"
 #include "term/output.h"
+#include "term/pause.h"
 #include "term/progress.h"
 #include "json/read.h"
 
-#define VERB        "replay"
-#define PAGE_EVENTS 100000 /* what servers allow unless configured otherwise */
-
-struct id {
-    char text[UUID_TEXT_LEN + 1]; /* "" for none */
-};
-
-struct replay {
-    struct event_filter filter;
-    const char *after;
-    uint64_t limit, last, size;
-    bool has_limit, has_last, proof;
-    struct client_target target;
-    struct client *client;
-    struct progress progress;
-    struct buf partial;   /* the beginning of a line whose end has not come yet */
-    uint64_t printed;     /* events */
-    struct id last_id;    /* of the last event received */
-    struct id end;        /* frontier the first page saw */
-    struct id printed_id; /* of the last event printed */
-    struct buf *held;     /* if set, the next event goes here instead, and ends the replay */
-    /* of the current page */
-    struct client_answer answer;
-    bool ended; /* its last record has come */
-    struct id next_after;
-    struct id snapshot;
-    bool damaged;       /* the server cannot read past last_id */
-    struct err failure; /* why the sink stopped; code 0: it has not, or output failed */
-};
+#define VERB           "replay"
+#define PAGE_EVENTS    100000 /* what servers allow unless configured otherwise */
+#define RETRY_PAUSE_MS 500    /* after a response that broke off before any event */
 
 /* Copies an event id member; "" when it is null or absent. false when it is anything else. */
 static bool id_member(struct slice object, struct slice name, struct id *out)
@@ -151,8 +125,13 @@ static bool sink(void *ctx, struct slice bytes)
 {
     struct replay *p = ctx;
     /* --after may be an invented position, but an ID that the server sent must still exist. */
-    if (p->answer.rolled_back || (p->answer.cursor_unknown && p->end.text[0] != '\0')) {
+    if (p->answer.rolled_back || (p->answer.cursor_unknown && p->cursor_is_real)) {
         return false;
+    }
+    p->begun = true;
+    if (p->end.text[0] == '\0' &&
+        uuid7_parse(slice_cstr(p->answer.snapshot_through), &(struct uuid){0})) {
+        memcpy(p->end.text, p->answer.snapshot_through, sizeof p->end.text);
     }
     while (bytes.len > 0) {
         const char *lf = memchr(bytes.ptr, '\n', bytes.len);
@@ -207,7 +186,30 @@ static void print_broken(const struct replay *p, const char *why)
     }
 }
 
-enum page { PAGE_DONE, PAGE_HELD, PAGE_LIMIT_REFUSED, PAGE_FAILED };
+enum page { PAGE_DONE, PAGE_HELD, PAGE_LIMIT_REFUSED, PAGE_BROKE_OFF, PAGE_FAILED };
+
+/* Only time without a new event counts against --retry, so a slow reader of the output uses none.
+ * client_do has retried what failed before the body began. */
+static enum page broke_off(struct replay *p, const char *after, const char *why)
+{
+    uint64_t now_ns = os_clock_mono_ns();
+    bool advanced = strcmp(p->last_id.text, after) > 0;
+
+    if (advanced || p->stuck_since_ns == 0) {
+        p->stuck_since_ns = now_ns;
+    }
+    if (now_ns - p->stuck_since_ns >= p->target.retry_s * 1000000000) {
+        print_broken(p, why);
+        return PAGE_FAILED;
+    }
+    if (advanced) {
+        p->stuck_since_ns = 0;
+    } else {
+        pause_ms(RETRY_PAUSE_MS);
+    }
+    p->resumed = true;
+    return PAGE_BROKE_OFF;
+}
 
 static enum page get_page(struct replay *p, const char *after, uint64_t page_events)
 {
@@ -217,7 +219,8 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
     buf_init(&query, 0);
     make_query(p, after, page_events, &query);
     p->answer = (struct client_answer){0};
-    p->ended = false;
+    p->ended = p->begun = false;
+    p->cursor_is_real = after[0] != '\0' && (p->after == NULL || strcmp(after, p->after) != 0);
     buf_clear(&p->partial);
     if (query.failed) {
         output_error(VERB, "out of memory");
@@ -238,6 +241,8 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
     } else if (r != 0) {
         if (p->failure.code != 0) {
             print_broken(p, p->failure.text);
+        } else if (r == ERR_IO && p->begun) {
+            out = broke_off(p, after, e.text);
         } else if (r != ERR_REFUSED) {
             print_broken(p, e.text);
         }
@@ -250,8 +255,9 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
             output_error(VERB, "%s", e.text);
         }
     } else if (!p->ended || p->partial.len > 0) {
-        print_broken(p, "the response was truncated");
+        out = broke_off(p, after, "the response was truncated");
     } else {
+        p->stuck_since_ns = 0;
         out = PAGE_DONE;
     }
     client_answer_free(&p->answer);
@@ -259,11 +265,47 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
     return out;
 }
 
-static int replay_all(struct replay *p)
+/* A connection also breaks when the server is restored. If the last event of the first snapshot
+ * still exists, so do all before it. */
+static int check_end_exists(struct replay *p)
+{
+    char query[80];
+    struct client_answer answer;
+    struct err e = {0};
+    int code = EXIT_FAILED;
+
+    (void)snprintf(query, sizeof query, "after=%s&until=1970-01-01", p->end.text);
+    const struct client_request req = {.path = "/v1/events", .query = query, .repeatable = true};
+    if (client_do(p->client, &req, &answer, &e) != 0) {
+        output_error(VERB, "%s", e.text);
+    } else if (answer.status != 200) {
+        client_print_refusal(p->client, &answer);
+    } else if (answer.cursor_unknown) {
+        output_error(VERB, CLIENT_CURSOR_UNKNOWN, p->end.text);
+    } else {
+        code = EXIT_DONE;
+    }
+    client_answer_free(&answer);
+    return code;
+}
+
+void replay_turn_last_into_limit(struct replay *p)
+{
+    if (p->has_last) {
+        p->limit = p->last;
+        p->has_limit = true;
+        p->has_last = false;
+    }
+}
+
+int replay_all(struct replay *p)
 {
     struct id after = p->last_id;
     uint64_t page_max = PAGE_EVENTS;
-    for (bool first = true;; first = false) {
+
+    p->end = (struct id){0};
+    p->resumed = false;
+    while (!p->has_limit || p->printed < p->limit) {
         uint64_t left = p->has_limit ? p->limit - p->printed : UINT64_MAX;
         enum page got = get_page(p, after.text, left < page_max ? left : page_max);
         if (got == PAGE_LIMIT_REFUSED) {
@@ -273,14 +315,26 @@ static int replay_all(struct replay *p)
         if (got == PAGE_HELD) {
             return EXIT_DONE;
         }
-        if (got != PAGE_DONE || !output_flush()) {
+        if (got == PAGE_FAILED || !output_flush()) {
             return EXIT_FAILED;
         }
-        p->end = first ? p->snapshot : p->end;
+        if (got == PAGE_BROKE_OFF) {
+            if (p->printed > 0) {
+                replay_turn_last_into_limit(p);
+            } else if (p->has_last) {
+                p->end = (struct id){0};
+            }
+            after = strcmp(p->last_id.text, after.text) > 0 ? p->last_id : after;
+            if (p->end.text[0] != '\0' && strcmp(after.text, p->end.text) >= 0) {
+                break;
+            }
+            continue;
+        }
+        p->end = p->end.text[0] == '\0' ? p->snapshot : p->end;
         bool at_end = p->end.text[0] == '\0' || p->next_after.text[0] == '\0' ||
                       strcmp(p->next_after.text, p->end.text) >= 0;
         if (at_end || p->has_last || (p->has_limit && p->printed == p->limit)) {
-            return EXIT_DONE;
+            break;
         }
         if (strcmp(p->next_after.text, after.text) <= 0) {
             print_broken(p, "the server's cursor did not advance");
@@ -288,56 +342,25 @@ static int replay_all(struct replay *p)
         }
         after = p->next_after;
     }
+    return p->resumed && p->end.text[0] != '\0' ? check_end_exists(p) : EXIT_DONE;
 }
 
-/* Prints the held first event and those after it. */
-static int continue_export(struct replay *p, struct slice first_event,
-                           const struct log_proof *first)
+/* Checked here, because the request for the earlier neighbour has --since as its end. */
+static const char *fault_of_period(const struct replay *p)
 {
-    /* If the user chose both the checkpoint and the end, an end beyond it fails the last proof. */
-    bool has_end =
-        p->has_limit || p->has_last || p->filter.until != NULL || p->filter.before != NULL;
-    uint64_t covered = p->size > 0 && has_end ? UINT64_MAX : first->size - first->position;
+    struct instant since, until;
 
-    output_put(first_event);
-    output_put(SLICE("\n"));
-    p->printed = 1;
-    p->printed_id = p->last_id;
-    if (p->has_last) {
-        p->limit = p->last;
-    } else if (!p->has_limit) {
-        p->limit = UINT64_MAX;
+    if (!p->proof || p->filter.since == NULL || p->filter.until == NULL) {
+        return "--neighbours goes with --proof, --since and --until";
     }
-    p->limit = p->limit < covered ? p->limit : covered;
-    p->has_limit = true;
-    p->has_last = false;
-    return p->limit > p->printed ? replay_all(p) : EXIT_DONE;
-}
-
-static int export_all(struct replay *p)
-{
-    struct buf first_event = {0};
-    struct log_proof first = {0};
-
-    p->held = &first_event;
-    int code = replay_all(p);
-    p->held = NULL;
-    code = code != EXIT_DONE ? code : replay_proof_check_access(p->client);
-    if (code == EXIT_DONE && first_event.len == 0) {
-        output_error(VERB, "the period has no events, so there is nothing to prove");
-        code = EXIT_FAILED;
+    if (p->after != NULL || p->filter.before != NULL || p->has_limit || p->has_last) {
+        return "--neighbours cannot be combined with --after, --before, --limit or --last";
     }
-    if (code == EXIT_DONE) {
-        code = replay_proof_begin(p->client, p->last_id.text, p->size, &first);
+    if (!time_input_parse(slice_cstr(p->filter.since), &since) ||
+        !time_input_parse(slice_cstr(p->filter.until), &until)) {
+        return "--since and --until must be like " TIME_INPUT_FORMS;
     }
-    if (code == EXIT_DONE) {
-        code = continue_export(p, buf_slice(&first_event), &first);
-    }
-    if (code == EXIT_DONE) {
-        code = replay_proof_end(p->client, p->printed_id.text, p->printed, &first);
-    }
-    buf_free(&first_event);
-    return code;
+    return instant_is_before(until, since) ? "--since is later than --until" : NULL;
 }
 
 static bool check_options(struct replay *p)
@@ -358,6 +381,8 @@ static bool check_options(struct replay *p)
                      "--since, --until, --after, --before, --limit or --last",
                      event_filter_with_gaps(&p->filter));
         return false;
+    } else if (p->neighbours) {
+        wrong = fault_of_period(p);
     }
     if (wrong != NULL) {
         output_error(VERB, "%s", wrong);
@@ -381,7 +406,7 @@ static int run(struct replay *p)
     if (p->after != NULL) {
         (void)snprintf(p->last_id.text, sizeof p->last_id.text, "%s", p->after);
     }
-    int code = p->proof ? export_all(p) : replay_all(p);
+    int code = p->proof ? replay_export(p) : replay_all(p);
     progress_end();
     buf_free(&p->partial);
     client_close(p->client);
@@ -410,6 +435,8 @@ int verb_replay(int argc, char **argv)
                    .given = &p.has_last),
         OPTION_SWITCH("proof", &p.proof,
                       "add proofs that no event is missing or changed, for `tallyman check`"),
+        OPTION_SWITCH("neighbours", &p.neighbours,
+                      "with --proof: add the events before and after the period, without payloads"),
         OPTION_U64("size", &p.size, "N", 1, INT64_MAX,
                    "with --proof: use the checkpoint of the first N events instead of the latest"),
         CLIENT_OPTIONS(p.target),

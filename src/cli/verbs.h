@@ -28,7 +28,7 @@
     X(mcp, "Connect an MCP client over standard input and output")            \
     X(head, "Print the signed head of the journal")                           \
     X(proof, "Print an event with a proof that it is in the history")         \
-    X(check, "Verify a proof, a checkpoint or a signed receipt offline")      \
+    X(check, "Verify a proof, export, checkpoint or signed receipt offline")  \
     X(seal, "Compress closed generations of the history")                     \
     X(backup, "Back up a data directory, even while the server runs")         \
     X(restore, "Restore a backup into a new data directory")                  \

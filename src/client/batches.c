@@ -5,7 +5,9 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/time_input.h"
 #include "os/os.h"
+#include "json/read.h"
 #include "json/write.h"
 
 void batches_init(struct batches *b, struct events *in)
@@ -23,6 +25,24 @@ void batches_free(struct batches *b)
     buf_free(&b->text);
 }
 
+/* Appends the event, with an occurred_at that has an offset converted to UTC. The server refuses
+ * every other spelling. */
+static void put_in_utc(struct buf *out, struct slice event)
+{
+    struct slice value, time;
+    char utc[TIME_INPUT_UTC_MAX + 1];
+
+    if (json_member(event, SLICE("occurred_at"), &value) && json_string_raw(value, &time) &&
+        time_input_to_utc(time, utc)) {
+        size_t before = (size_t)(time.ptr - event.ptr);
+
+        buf_put(out, event.ptr, before);
+        buf_put_cstr(out, utc);
+        event = slice_from(event, before + time.len);
+    }
+    buf_put_slice(out, event);
+}
+
 /* One more event into the window; 1, or 0 at the end and when the input is idle. */
 static int read_one(struct batches *b, struct err *e)
 {
@@ -34,11 +54,12 @@ static int read_one(struct batches *b, struct err *e)
         b->ended = r != EVENTS_IDLE;
         return b->ended ? r : 0;
     }
-    buf_put_slice(&b->text, event);
+    size_t start = b->text.len;
+    put_in_utc(&b->text, event);
     if (b->text.failed) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");
     }
-    b->items[b->count++] = (struct batches_item){.len = event.len, .line = line};
+    b->items[b->count++] = (struct batches_item){.len = b->text.len - start, .line = line};
     return 1;
 }
 

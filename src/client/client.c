@@ -32,8 +32,9 @@
 #define CONNECT_TIMEOUT_S 10
 #define PAUSE_FIRST_MS    100
 #define PAUSE_MAX_MS      5000
-#define STOPPING_MS       2000  /* the retry limit after a signal */
-#define NOTE_MS           1500  /* longer pauses are announced */
+#define STOPPING_MS       2000                           /* the retry limit after a signal */
+#define NOTE_MS           1500                           /* longer pauses are announced */
+#define QUERY_BODY_MAX    ((1u << 30) + CLIENT_BODY_MAX) /* the largest query_bytes_max, and more */
 #define EXPLAIN_MS        10000 /* 503s that last this long are explained */
 
 enum outcome { ANSWERED, BUSY, ABSENT, LOST, BROKEN, STOPPED, NO_MEMORY };
@@ -67,12 +68,18 @@ static size_t on_header(char *p, size_t size, size_t n, void *ctx)
     static const char delivery[] = "tallyman-delivery:";
     static const char cursor[] = "tallyman-cursor: unknown";
     static const char rollback[] = "tallyman-rolled-back: true";
+    static const char snapshot[] = "tallyman-snapshot-through:";
     size_t len = size * n, skip = sizeof delivery - 1;
     if (len >= sizeof cursor - 1 && strncasecmp(p, cursor, sizeof cursor - 1) == 0) {
         t->answer->cursor_unknown = true;
     }
     if (len >= sizeof rollback - 1 && strncasecmp(p, rollback, sizeof rollback - 1) == 0) {
         t->answer->rolled_back = true;
+    }
+    if (len >= sizeof snapshot - 1 && strncasecmp(p, snapshot, sizeof snapshot - 1) == 0) {
+        struct slice id = slice_trim(slice_from(slice_of(p, len), sizeof snapshot - 1));
+        (void)snprintf(t->answer->snapshot_through, sizeof t->answer->snapshot_through, "%.*s",
+                       (int)id.len, id.ptr);
     }
     if (len > skip && strncasecmp(p, delivery, skip) == 0) {
         (void)snprintf(t->answer->delivery, sizeof t->answer->delivery, "%.*s", (int)(len - skip),
@@ -95,7 +102,7 @@ static size_t on_body(char *p, size_t size, size_t n, void *ctx)
         t->stopped = !t->req->sink(t->req->sink_ctx, slice_of(p, len));
         return t->stopped ? CURL_WRITEFUNC_ERROR : len;
     }
-    t->too_big = t->answer->body.len + len > CLIENT_BODY_MAX;
+    t->too_big = t->answer->body.len + len > t->answer->body.limit;
     buf_put(&t->answer->body, p, len);
     return t->answer->body.failed ? CURL_WRITEFUNC_ERROR : len;
 }
@@ -358,7 +365,7 @@ int client_do(struct client *c, const struct client_request *req, struct client_
     uint64_t failing_since_ns = 0;
     bool explained = false;
     *answer = (struct client_answer){0};
-    buf_init(&answer->body, CLIENT_BODY_MAX);
+    buf_init(&answer->body, req->is_query ? QUERY_BODY_MAX : CLIENT_BODY_MAX);
     for (unsigned tries = 1;; tries++) {
         struct attempt t = {.client = c, .req = req, .answer = answer};
         uint64_t start_ns = os_clock_mono_ns();
@@ -373,7 +380,7 @@ int client_do(struct client *c, const struct client_request *req, struct client_
         uint64_t spent_ms = (os_clock_mono_ns() - failing_since_ns) / 1000000;
         bool stopping = interrupt_came() && spent_ms + pause > STOPPING_MS;
         if (pause == UINT64_MAX || stopping || spent_ms + pause > c->retry_s * 1000) {
-            c->answered = c->answered || out == BUSY;
+            c->answered = c->answered || out == BUSY || t.sunk;
             return out == BUSY ? 0 : e->code; /* a 429 to the end is the answer */
         }
         c->answered = c->answered || out == BUSY;

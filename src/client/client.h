@@ -64,6 +64,7 @@ struct client_request {
     struct slice body;
     bool repeatable; /* may be sent again after a lost connection: the server knows repeats, or it
                         only reads */
+    bool is_query;   /* the server's query_bytes_max bounds the answer instead of CLIENT_BODY_MAX */
     /* Takes the body of a 200 as it comes; false ends the request (ERR_REFUSED). NULL: it is kept
      * in answer->body. */
     bool (*sink)(void *ctx, struct slice bytes);
@@ -72,10 +73,11 @@ struct client_request {
 
 struct client_answer {
     unsigned status;
-    struct buf body;     /* what no sink took, at most CLIENT_BODY_MAX; of the last try */
-    char delivery[1024]; /* the Tallyman-Delivery header, or "" */
-    bool cursor_unknown; /* the Tallyman-Cursor header; set before a sink is called */
-    bool rolled_back;    /* likewise Tallyman-Rolled-Back */
+    struct buf body;           /* what no sink took, at most CLIENT_BODY_MAX; of the last try */
+    char delivery[1024];       /* the Tallyman-Delivery header, or "" */
+    bool cursor_unknown;       /* the Tallyman-Cursor header; set before a sink is called */
+    char snapshot_through[40]; /* likewise Tallyman-Snapshot-Through, or "" */
+    bool rolled_back;          /* likewise Tallyman-Rolled-Back */
 };
 #define CLIENT_CURSOR_UNKNOWN                                                                   \
     "the history has no event %s. If it was restored or rolled back, rebuild what you derived " \

@@ -86,15 +86,18 @@ static uint64_t verified_events(struct slice input, size_t piece_bytes)
     struct pieces pieces = {input, piece_bytes};
     struct text_file *file = NULL;
     struct log_proof p = {0};
+    struct log_period period = {.until = "2024-04-21T09:26:58.001Z"};
     struct err e = {0};
     int r = text_file_open(&file, -1, "input", &e);
 
     ensure(r == 0);
     text_file_set_source(file, read_piece, &pieces);
-    r = log_file_read(file, "input", &verifier, &p, &e);
+    r = log_file_read(file, "input", &verifier, &period, &p, &e);
     ensure(r == 0 || (r == ERR_CORRUPT && e.text[0] != '\0'));
     uint64_t events = r == 0 && p.kind == PROOF_EXPORT ? p.period.events : 0;
     ensure(events == 0 || (p.position + events <= p.size && p.period.absent_payloads <= events));
+    ensure(events == 0 || (period.events <= events &&
+                           (log_period_check(&period, &p, &e) != 0 || period.events < events)));
     log_proof_free(&p);
     text_file_close(file);
     return events;

@@ -1,9 +1,7 @@
 /* The query parameters of /v1/events. Names and values are validated before anything is read, and
  * an invalid one gets a 400 response. */
-#include <stdio.h>
-
 #include "base/text.h"
-#include "base/timefmt.h"
+#include "base/time_input.h"
 #include "history/ingest/internal.h"
 #include "history/journal/lifecycle.h"
 #include "json/write.h"
@@ -96,59 +94,20 @@ static int select_allowed_sources(struct history_params *p, struct err *e)
                                         : 0;
 }
 
-/* Removes "Z" or an offset such as "+01:00" from the end of a time. */
-static bool take_offset(struct slice *time, int64_t *offset_ms)
-{
-    char text[TIMEFMT_MS_LEN + 1];
-    uint64_t ms = 0;
-    const char *offset = time->ptr + time->len - 6;
-    if (offset[5] == 'Z') {
-        time->len--;
-        return true;
-    }
-    (void)snprintf(text, sizeof text, "1970-01-01T%.5s:00.000Z", offset + 1);
-    bool valid = (*offset == '+' || *offset == '-') && timefmt_parse_ms(slice_cstr(text), &ms);
-    *offset_ms = *offset == '-' ? -(int64_t)ms : (int64_t)ms;
-    time->len -= 6;
-    return valid;
-}
-
-/* A UTC date or an RFC 3339 time. */
-static bool parse_time(struct slice v, struct instant *out)
-{
-    char utc[48];
-    int64_t offset_ms = 0;
-    bool is_date = v.len == strlen("2026-01-31");
-    if (!is_date && (v.len < 20 || v.len > 40 || !take_offset(&v, &offset_ms))) {
-        return false;
-    }
-    (void)snprintf(utc, sizeof utc, "%.*s%sZ", (int)v.len, v.ptr, is_date ? "T00:00:00" : "");
-    if (memchr(v.ptr, '\0', v.len) != NULL || !timefmt_parse_instant(slice_cstr(utc), out)) {
-        return false;
-    }
-    out->seconds -= offset_ms / 1000;
-    return true;
-}
-
 static int set_time(const char *name, struct slice v, struct instant *out, struct err *e)
 {
-    if (!parse_time(v, out)) {
+    if (!time_input_parse(v, out)) {
         return err_set(e, ERR_INVALID_REPLAY_REQUEST,
-                       "%s must be like 2026-01-31, 2026-01-31T12:00:00Z or "
-                       "2026-01-31T12:00:00+01:00 (in a URL, + is %%2B)",
-                       name);
+                       "%s must be like " TIME_INPUT_FORMS " (in a URL, + is %%2B)", name);
     }
     return 0;
 }
 
-/* Rounds the time up to the milliseconds that observed_at has, and keeps it within their range. */
 static int set_observed(const char *name, struct slice v, uint64_t *out, struct err *e)
 {
     struct instant time = {0};
     int r = set_time(name, v, &time, e);
-    int64_t signed_ms = time.seconds * 1000 + (time.nanoseconds + 999999) / 1000000;
-    uint64_t ms = signed_ms > 0 ? (uint64_t)signed_ms : 0;
-    *out = ms < TIMEFMT_MS_END ? ms : TIMEFMT_MS_END - 1;
+    *out = time_input_observed_ms(time);
     return r;
 }
 

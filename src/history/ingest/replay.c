@@ -253,6 +253,11 @@ static void open_done(void *ctx, struct http_request *req)
     if (rp->cursor_unknown) {
         history_report_cursor(rp->h->journal, req, &rp->params.after);
     }
+    if (rp->ndjson && !rp->snapshot.empty) { /* for a reader who never gets the last line */
+        char id[UUID_TEXT_LEN];
+        uuid_text(id, &rp->snapshot.last_id);
+        http_add_header(req, "Tallyman-Snapshot-Through", slice_of(id, UUID_TEXT_LEN));
+    }
     http_answer_stream(req, 200, rp->ndjson ? "application/x-ndjson" : "application/json", &source,
                        rp);
 }

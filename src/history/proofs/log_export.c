@@ -70,6 +70,9 @@ static int take_event(struct log_export *x, struct slice object, struct err *e)
         return refuse(e, "the export has more events than its checkpoint covers");
     }
     merkle_prefix_add(&x->leaves, event.leaf);
+    if (x->period != NULL) {
+        log_period_count(x->period, &event);
+    }
     p->period.last = event;
     p->period.events++;
     p->period.absent_payloads += event.has_payload ? 0 : 1;

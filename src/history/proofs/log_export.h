@@ -4,7 +4,7 @@
 #ifndef INGEST_HISTORY_LOG_EXPORT_H
 #define INGEST_HISTORY_LOG_EXPORT_H
 
-#include "history/proofs/log_proof.h"
+#include "history/proofs/log_period.h"
 
 /* A 32 MiB event can be over five times as long in canonical form. */
 #define EVENT_LINE_BYTES_MAX (256u << 20)
@@ -16,10 +16,11 @@ void log_export_put_proof(struct buf *out, enum log_export_end end, struct slice
 /* Whether the text begins with an object that has that end's proof. It need not be valid JSON. */
 bool log_export_has_proof(struct slice text, enum log_export_end end);
 
-/* Set the first two fields and zero the rest. */
+/* Set the first three fields and zero the rest. */
 struct log_export {
     const struct note_verifier *verifier;
-    struct log_proof *result; /* zeroed; verified only once log_export_finish returns 0 */
+    struct log_proof *result;  /* zeroed; verified only once log_export_finish returns 0 */
+    struct log_period *period; /* counts the events, or is NULL */
     enum { EXPORT_EMPTY, EXPORT_OPEN, EXPORT_CLOSED } state;
     struct merkle_prefix leaves; /* of the whole tree, up to the last event read */
     struct canon *canon;

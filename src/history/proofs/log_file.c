@@ -103,10 +103,10 @@ static int load_whole(struct input *in, const struct note_verifier *v, struct lo
 }
 
 int log_file_read(struct text_file *file, const char *name, const struct note_verifier *v,
-                  struct log_proof *out, struct err *e)
+                  struct log_period *period, struct log_proof *out, struct err *e)
 {
     struct input in = {.file = file, .name = name};
-    struct log_export export = {.verifier = v, .result = out};
+    struct log_export export = {.verifier = v, .result = out, .period = period};
     size_t start = 0;
     int r = 0;
 
@@ -127,8 +127,8 @@ int log_file_read(struct text_file *file, const char *name, const struct note_ve
     return r == ERR_INVALID_ENCODING ? ERR_CORRUPT : r;
 }
 
-int log_file_load(const char *path, const struct note_verifier *v, struct log_proof *out,
-                  struct err *e)
+int log_file_load(const char *path, const struct note_verifier *v, struct log_period *period,
+                  struct log_proof *out, struct err *e)
 {
     bool is_stdin = strcmp(path, "-") == 0;
     int fd = is_stdin ? 0 : os_open(path, O_RDONLY, 0);
@@ -139,7 +139,7 @@ int log_file_load(const char *path, const struct note_verifier *v, struct log_pr
         return err_os(e, fd, "open", path);
     }
     int r = text_file_open(&file, fd, path, e);
-    r = r != 0 ? r : log_file_read(file, path, v, out, e);
+    r = r != 0 ? r : log_file_read(file, path, v, period, out, e);
     text_file_close(file);
     if (!is_stdin) {
         (void)os_close(fd);

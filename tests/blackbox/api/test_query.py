@@ -178,6 +178,13 @@ def test_saved_query(server, tmp_path):
     assert "not UTF-8" in query(server, "-", input="select 1\0 where 0", check=1).stderr
 
 
+def test_a_table_may_be_as_large_and_as_wide_as_any_result(server):
+    lines = query(server, "select repeat('a', 1000000) a from (select arrayJoin(range(17)))", "table").stdout.split()
+    assert lines == ["a", *["a" * 1000000] * 17]
+    columns = ", ".join(f"{n} c{n}" for n in range(300))
+    assert query(server, "select " + columns, "table").stdout.split()[299::300] == ["c299", "299"]
+
+
 def test_table_shows_whole_values(server):
     assert query(server, "select repeat('a', 200) a, 1 b", "table").stdout.split() == ["a", "b", "a" * 200, "1"]
 

@@ -729,7 +729,7 @@ def test_replay_answers_that_cannot_be_believed(tmp_path, data, shown, words):
     if "advance" in words:
         answers.append(Reply(200, page([1], event_id(0), event_id(9))))
     with Fake(lambda r: answers.pop(0), tmp_path) as fake:
-        done = run("replay", *fake.options)
+        done = run("replay", *fake.options, "--retry", "0")
         assert answers == []
     assert done.returncode == 1
     assert words in done.stderr.decode()
@@ -743,7 +743,7 @@ def test_replay_lost_connection(tmp_path, encoding):
     if b"chunked" in encoding:
         body = b"%x\r\n%s\r\n" % (len(body), body)
     with Fake(lambda r: Cut(b"HTTP/1.1 200 OK\r\n" + encoding + b"\r\n" + body), tmp_path) as fake:
-        done = run("replay", *fake.options)
+        done = run("replay", *fake.options, "--retry", "0")
         assert len(fake.requests) == 1
     assert done.returncode == 1
     assert done.stdout == lines([stored(0), stored(1)])

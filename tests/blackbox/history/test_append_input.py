@@ -115,3 +115,19 @@ def test_a_wrapped_service_key_is_refused_before_any_request(workdir, text):
     (workdir / "key").write_text(text + "\n")
     result = tallyman("status", "--url", "http://127.0.0.1:1", "--token-file", str(workdir / "key"), "--retry", "0")
     assert result.returncode == 2 and "write the key alone" in result.stderr and "hidden" not in result.stderr
+
+
+def test_times_with_an_offset_are_stored_in_utc(server):
+    times = {"2024-03-09T08:15:00+00:00": "2024-03-09T08:15:00Z", "2024-03-09T08:15:00Z": "2024-03-09T08:15:00Z",
+             "2024-03-01T00:15:00.120+01:00": "2024-02-29T23:15:00.120Z",
+             "1969-12-31T23:59:59.123456789-05:30": "1970-01-01T05:29:59.123456789Z",
+             "1901-01-01T00:00:00.0+12:45": "1900-12-31T11:15:00.0Z"}
+    text = "".join(json.dumps(event(occurred_at=time, payload={"occurred_at": time})) + "\n" for time in times)
+    for status in "committed", "duplicate":
+        assert json.loads(server.cli(*APPEND, "-", input=text, check=0).stdout)["status"] == status
+    assert {e["payload"]["occurred_at"]: e["occurred_at"] for e in replay_all(server)} == times
+    for time in ("2024-03-09T08:15:00", "2024-03-09", "2024-03-09T08:15:00+24:00", "2024-02-30T08:15:00+01:00",
+                 "9999-12-31T23:30:00-01:00", "2024-03-09T08:15:00.1234567890+01:00"):
+        refused = server.cli("append", "--source", "s", "--prefix", "q", "-", check=1,
+                             input=json.dumps(event(occurred_at=time)))
+        assert "occurred_at" in refused.stderr, time

@@ -248,7 +248,8 @@ def test_a_faulty_export_fails_and_never_verifies(auditor, part, pattern, replac
     fill(auditor.server, 9)
     auditor.checkpoint()
     result = export_through_proxy(auditor.server,
-                                  lambda path, body: re.sub(pattern, replacement, body) if part in path else body)
+                                  lambda path, body: re.sub(pattern, replacement, body) if part in path else body,
+                                  "--retry", "0")
     assert result.returncode == 1 and message in result.stderr and "--after" not in result.stderr
     assert "incomplete" in refused(auditor, result.stdout)
 
