@@ -97,15 +97,16 @@ def test_a_physical_erasure_keeps_other_projects_days_with_clickhouse_s_own_clea
 
 
 def test_a_project_that_a_deletion_makes_too_small_loses_its_rows_without_a_listing(workdir):
-    def lists_all_as_large(_, body):  # as between the hourly listings
-        return body.replace(b"max(is_large) AS is_large", b"1 AS is_large")
+    """The relay leaves the listing of projects alone, as in the hour between two of them."""
+    is_small = threading.Event()
 
-    with relayed_sites(workdir, lists_all_as_large) as (site,):
-        ann = view("ann", "03-25T10:00", SECRET)
-        site.send(ann)
-        assert site.approximate() and site.parts()
-        site.delete(ann["uuid"])
-        site.settle()
+    def rewrite(_, body):
+        return body.replace(b"sum(part_size) AS event_total", b"0 AS event_total") if is_small.is_set() else body
+
+    with relayed_sites(workdir, rewrite) as (site,):
+        event = fill(site)
+        is_small.set()
+        apply(site, "deletion", event)
         wait_for(lambda: not site.parts())
 
 
