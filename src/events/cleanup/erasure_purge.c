@@ -273,13 +273,15 @@ static bool any_part_remains(const char *data, const struct buf *replaced)
     return false;
 }
 
+/* system.parts lists the parts whose files are being removed only if a query names `_state`. */
 int erasure_oldest_replaced(struct script *s, int64_t *oldest_s, struct err *e)
 {
     *oldest_s = INT64_MAX;
     FOR_EACH_SHARD (s, !s->failed) {
         int64_t parts = script_count(
             s, "SELECT count() AS n, min(toUnixTimestamp(remove_time)) AS oldest FROM system.parts"
-               " WHERE NOT active AND database = '" EVENTS_DATABASE "' AND table IN ('" EVENTS_TABLE
+               " WHERE _state IN ('Outdated', 'Deleting')"
+               " AND database = '" EVENTS_DATABASE "' AND table IN ('" EVENTS_TABLE
                "', '" NEXT_TABLE "', '" RETIRED_TABLE "', '" SORTED_TABLE "', '" REPLACED_TABLE
                "', '" PERSONS_TABLE "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE "')");
 

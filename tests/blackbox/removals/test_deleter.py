@@ -55,6 +55,27 @@ def test_it_waits_for_running_inserts_unless_it_may_not_list_them(make_server, c
         assert users(client) == ["bob"]
 
 
+def test_it_waits_for_a_part_whose_files_are_being_removed(make_server, clickhouse):
+    """ClickHouse lists such a part only for a query that names `_state`."""
+    outside, listings, parts = Outside(), [], 1
+
+    def rewrite(parameters, body):
+        if b"system.parts" not in body:
+            return outside(parameters, body)
+        listings.append(body)
+        return body.replace(b"system.parts", b"(SELECT 'tallyman' AS database, 'persons_v1' AS table, 0 AS active, "
+                            b"'Deleting' AS _state, toDateTime(1) AS remove_time FROM numbers(%d))"
+                            % (parts if b"_state" in body else 0))
+
+    with Relay(clickhouse) as relay:
+        relay.rewrite = rewrite
+        erasure = erase(Persons(make_server("--clickhouse-url", relay.url), clickhouse.sql))
+        wait_for(lambda: len(listings) >= 3 or erasure()["state"] == "done")
+        assert erasure()["state"] != "done"
+        parts = 0
+        wait_for(lambda: erasure()["state"] == "done")
+
+
 def test_it_ends_only_once_every_replica_confirms(make_server, replica, clickhouse):  # noqa: F811
     plain = Persons(make_server("--clickhouse-url", clickhouse.url, name="plain"))
     plain.send(event("x", set={"a": 1}))
