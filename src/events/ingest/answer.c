@@ -181,15 +181,18 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
 /* ---- what was stored ---- */
 
 struct tally {
-    size_t accepted, duplicates, rejected;
+    size_t accepted, duplicates, rejected, erased;
 };
 
 static struct tally count(const struct capture_batch *b)
 {
     struct tally t = {.accepted = b->persons.changed,
-                      .duplicates = b->persons.count - b->persons.changed};
+                      .duplicates = b->persons.count - b->persons.changed - b->persons.erased,
+                      .erased = b->persons.erased};
     for (size_t i = 0; i < b->count; i++) {
-        if (b->event[i].outcome != CAPTURE_STORED) {
+        if (b->event[i].outcome == CAPTURE_ERASED) {
+            t.erased++;
+        } else if (b->event[i].outcome != CAPTURE_STORED) {
             t.rejected++;
         } else if (b->event[i].receipt.repeat) {
             t.duplicates++;
@@ -206,7 +209,7 @@ static void put_rejected(const struct capture_batch *b, struct buf *out)
     buf_put_cstr(out, ",\"errors\":[");
     for (size_t i = 0; i < b->count && (b->import || named < NAMED_MAX); i++) {
         const struct capture_event *ev = &b->event[i];
-        if (ev->outcome == CAPTURE_STORED) {
+        if (ev->outcome == CAPTURE_STORED || ev->outcome == CAPTURE_ERASED) {
             continue;
         }
         buf_put_cstr(out, named == 0 ? "{\"index\":" : ",{\"index\":");
@@ -231,6 +234,9 @@ static void put_counts(const struct capture_batch *b, const char *head, struct b
         buf_put_u64(out, t.duplicates);
         buf_put_cstr(out, ",\"rejected\":");
         buf_put_u64(out, t.rejected);
+    }
+    if (b->import) {
+        buf_printf(out, ",\"erased\":%zu%s", t.erased, b->dry_run ? ",\"dry_run\":true" : "");
     }
     if (t.rejected != 0) {
         put_rejected(b, out);

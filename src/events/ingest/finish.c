@@ -127,6 +127,10 @@ static int put_events(struct capture_batch *b, struct store *s, struct err *e)
                 b->deferred_through = person_cache_is_spent(&persons) ? change.event_id : 0;
                 r = person_rules_capture(s, &persons, change, e);
             }
+        } else if (ev->outcome == CAPTURE_ERASED) {
+            const struct person_event left_out = {
+                .project = b->project->name, .ev = &ev->ev, .historical = true, .erased = true};
+            r = person_rules_capture(s, &persons, left_out, e);
         } else {
             r = put_rejected(b, s, ev, e);
         }
@@ -146,8 +150,12 @@ int capture_store(struct store_job *job, struct store *s, struct err *e)
     if (r != 0 || b->stored) {
         return r;
     }
-    r = b->import ? queue_check_half_empty(s, b->project->id, e) : 0;
+    r = b->import && !b->dry_run ? queue_check_half_empty(s, b->project->id, e) : 0;
+    r = r != 0 || !b->import ? r : import_mark_erased(b, s, e);
     r = r != 0 ? r : capture_plan_lookup(b, s, e);
+    if (b->dry_run) {
+        return r != 0 || b->lookups > 0 ? r : import_find_duplicates(b, s, e);
+    }
     if (r == 0 && b->lookups == 0) {
         r = capture_apply_cookieless(b, s, e);
     }
@@ -164,6 +172,9 @@ static void committed(struct capture_batch *b)
 {
     uint64_t stored = 0;
     uint64_t repeats = 0;
+    if (b->dry_run) {
+        return;
+    }
     for (size_t i = 0; i < b->count; i++) {
         const struct capture_event *ev = &b->event[i];
         if (ev->outcome == CAPTURE_STORED) {

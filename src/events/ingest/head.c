@@ -207,6 +207,7 @@ static void take_pair(struct capture_batch *b, struct slice name, struct slice v
     int64_t ms;
     if (b->import) {
         b->source = slice_eq(name, SLICE("source")) ? value : b->source;
+        b->dry_run |= slice_eq(name, SLICE("dry_run")) && !slice_eq(value, SLICE("false"));
     } else if (b->dialect == CAPTURE_SEGMENT) {
         /* A beacon cannot set headers. A key in the body replaces this one. */
         b->token = slice_eq(name, SLICE("writeKey")) ? value : b->token;

@@ -1,8 +1,9 @@
 /* The lines of an import that describe persons: rows of PostHog's persons model, which has one for
  * each distinct id, and results of its persons API. They change persons in the request's job and
- * are not stored as events. A line that changes nothing counts as a duplicate. */
+ * are not stored as events. A line that changes nothing counts as a duplicate, or as erased. */
 #include "events/ingest/posthog_fields.h"
 #include "events/persons/person_rules.h"
+#include "store/mutations/suppression.h"
 #include "json/read.h"
 
 #define PERSON_MEMBERS(X)             \
@@ -32,6 +33,7 @@ struct import_person {
     struct import_person *next;
     struct exported_person person;
     int64_t created_us;
+    bool erased;
     size_t id_count;
     struct slice id[];
 };
@@ -148,12 +150,29 @@ const char *import_read_person(struct capture_batch *b, struct slice object, boo
 
 /* ---- the job ---- */
 
+/* The time of creation counts, because a later export still holds the values from before. */
+int import_mark_erased_persons(struct capture_batch *b, const struct erased_ids *erased,
+                               struct err *e)
+{
+    int r = 0;
+
+    b->persons.erased = 0;
+    for (struct import_person *p = b->persons.list; r == 0 && p != NULL; p = p->next) {
+        for (size_t i = 0; r == 0 && !p->person.deleted && i < p->id_count; i++) {
+            r = erased_ids_cover(erased, p->id[i], p->created_us, &p->erased, e);
+        }
+        b->persons.erased += p->erased;
+    }
+    return r;
+}
+
 static int apply_line(struct capture_batch *b, struct store *s, const struct import_person *p,
                       struct person_cache *budget, struct err *e)
 {
     struct queue_event ev = {
         .project = b->project->id, .received_ms = b->received_ms, .timestamp_us = p->created_us};
-    const struct person_event event = {.project = b->project->name, .ev = &ev, .historical = true};
+    const struct person_event event = {
+        .project = b->project->name, .ev = &ev, .historical = true, .erased = p->erased};
     struct person_cache cache = {0};
     bool changed = false;
     int r = 0;
@@ -162,7 +181,7 @@ static int apply_line(struct capture_batch *b, struct store *s, const struct imp
         ev.distinct_id = p->id[i];
         r = person_rules_import(s, &cache, &event, &p->person, &changed, e);
     }
-    b->persons.changed += changed;
+    b->persons.changed += changed && !p->erased;
     budget->work += cache.work;
     return person_cache_finish(&cache, s, r, e);
 }

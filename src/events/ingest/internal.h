@@ -56,7 +56,8 @@ enum capture_dialect { CAPTURE_POSTHOG, CAPTURE_POSTHOG_V1, CAPTURE_SEGMENT, CAP
 enum capture_outcome {
     CAPTURE_STORED,   /* put, or known before (receipt.repeat) */
     CAPTURE_REJECTED, /* bad: kept as rejected with its reason (v0, Segment batches) */
-    CAPTURE_DROPPED   /* v1: the same, and answered `drop` for its uuid */
+    CAPTURE_DROPPED,  /* v1: the same, and answered `drop` for its uuid */
+    CAPTURE_ERASED    /* import: valid, but left out because its user was erased since */
 };
 
 /* What a parser fills of `ev`: everything but project, received_ms and, where the client gave no
@@ -108,6 +109,7 @@ struct capture_batch {
     bool retried;            /* Segment: X-Retry-Count is above 0 */
     bool historical;         /* PostHog: the batch says historical_migration */
     bool import;             /* the body is JSON Lines, for import_parse */
+    bool dry_run;            /* import: it only counts the events that would be new */
     bool may_delete;         /* import: the caller has events:edit */
     bool beacon;             /* v0: 204 without a body */
     bool single;             /* the request is one event, not a batch: a bad one is a 400 */
@@ -119,7 +121,7 @@ struct capture_batch {
     char client_address[HTTP_ADDRESS_MAX], client_country[COUNTRY_CODE_SIZE];
     struct { /* the valid lines of an import that are not events */
         struct import_person *list;
-        size_t count, ids, changed;
+        size_t count, ids, changed, erased;
     } persons;
     struct arena arena;
     struct decoded decoded; /* owns the decoded bytes that slices point into */
@@ -155,6 +157,13 @@ const char *segment_read_exported(struct capture_batch *b, struct queue_event *q
 const char *import_read_person(struct capture_batch *b, struct slice object, bool *memory);
 /* Inside the job. Fails with ERR_BODY_TOO_LARGE if the lines cause too much work. */
 int import_apply_persons(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
+struct erased_ids;
+int import_mark_erased_persons(struct capture_batch *b, const struct erased_ids *erased,
+                               struct err *e) MUST_CHECK;
+/* import_screen.c, inside the job: marks the events and persons that an erasure covers. */
+int import_mark_erased(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
+/* A dry run's replacement for storing: sets receipt.repeat of the events that are not new. */
+int import_find_duplicates(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
 bool native_is_type(struct slice type);
 
 /* What a route is for. */

@@ -278,11 +278,11 @@ static int apply_effect(struct store *s, const struct person_event *event, struc
         l->other_id.hash = person_id_hash(slice_cstr(event->project), l->other_id.text);
     }
     if (l->id.text.len > PERSON_ID_BYTES_MAX) {
-        return refuse(s, event, f, REFUSAL_ID_TOO_LONG, e);
+        return event->erased ? 0 : refuse(s, event, f, REFUSAL_ID_TOO_LONG, e);
     }
     int r = person_link_find(s, l, e);
     /* A deletion that overtook the event would have removed its effect too. */
-    if (r != 0 ||
+    if (r != 0 || event->erased ||
         (deferred && (l->id.deleted_us > received_us || l->other_id.deleted_us > received_us)) ||
         (event->historical && was_deleted(&l->id, l->change.time_us))) {
         return r;
@@ -509,14 +509,14 @@ int person_rules_capture(struct store *s, struct person_cache *cache, struct per
 {
     if (event.historical && exported_person_may_be_in(event.ev->text)) {
         event.exported = event.ev->text;
-    } else if (event.properties.len == 0) {
+    } else if (event.properties.len == 0 || event.erased) {
         return 0;
     }
     if (event.properties.len == 0) {
         event.properties = SLICE("{}");
     }
-    return person_cache_is_spent(cache) ? person_backlog_add(s, &event, e)
-                                        : apply(s, cache, &event, false, e);
+    return person_cache_is_spent(cache) && !event.erased ? person_backlog_add(s, &event, e)
+                                                         : apply(s, cache, &event, false, e);
 }
 
 struct catching_up {

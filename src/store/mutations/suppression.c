@@ -2,6 +2,7 @@
 #include "store/mutations/suppression.h"
 
 #include "os/os.h"
+#include "store/persons/persons.h"
 
 int suppression_add_id(struct sqlite3 *db, int64_t project, const struct uuid *hash, bool physical,
                        struct err *e)
@@ -50,4 +51,38 @@ int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
                               SQL_INT(event->received_ms), SQL_INT(event->undone_revision)),
                      note_found, &found, e);
     return r != 0 ? r : found;
+}
+
+int erased_ids_open(struct erased_ids *out, struct sqlite3 *db, int64_t project,
+                    const char *project_name, struct err *e)
+{
+    static const char find_sql[] =
+        "SELECT 1 FROM suppressions WHERE project_name = ?1 AND hash = ?2"
+        " AND created_ms = (SELECT created_ms FROM projects WHERE id = ?3)"
+        " AND kind >= " SUPPRESSED_ID " AND until_ms >= ?4";
+    int64_t any = 0;
+    int r = sql_numbers(db, "SELECT 1 FROM suppressions WHERE project_name = ?1 LIMIT 1",
+                        SQL_ARGS(SQL_TEXT(slice_cstr(project_name))), &any, e);
+
+    *out = (struct erased_ids){.project = project, .project_name = project_name};
+    return r != 0 || any == 0 ? r : db_prepare(db, find_sql, &out->find, e);
+}
+
+void erased_ids_close(struct erased_ids *erased)
+{
+    sqlite3_finalize(erased->find);
+}
+
+int erased_ids_cover(const struct erased_ids *erased, struct slice distinct_id, int64_t time_us,
+                     bool *found, struct err *e)
+{
+    if (erased->find == NULL) {
+        return 0;
+    }
+    const struct slice name = slice_cstr(erased->project_name);
+    const struct uuid hash = person_id_hash(name, distinct_id);
+    return sql_each_prepared(erased->find,
+                             SQL_ARGS(SQL_TEXT(name), SQL_UUID(&hash), SQL_INT(erased->project),
+                                      SQL_INT(time_us / 1000)),
+                             note_found, found, e);
 }

@@ -1,4 +1,4 @@
-/* suppression: what must not come back from a backup.
+/* suppression: what must not come back from a backup or an import.
  *
  * A row names an erased distinct id by its hash, or a corrected or deleted event by its UUID.
  * Events enter only when mutation_audit loses them, to a project's deletion or a restore. The rows
@@ -82,5 +82,21 @@ struct returning_event {
  * starts as NULL, and the caller finalizes it. */
 int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
                        const struct returning_event *event, struct err *e) MUST_CHECK;
+
+/* Tells whether a project's erasures cover the past data of distinct ids. The erasures of a deleted
+ * project with the same name do not count. */
+struct erased_ids {
+    struct sqlite3_stmt *find; /* NULL if the project has had no erasure */
+    int64_t project;
+    const char *project_name;
+};
+
+/* Borrows the name. Call erased_ids_close even after a failure. */
+int erased_ids_open(struct erased_ids *out, struct sqlite3 *db, int64_t project,
+                    const char *project_name, struct err *e) MUST_CHECK;
+void erased_ids_close(struct erased_ids *erased);
+/* Sets *found if the ID was erased at time_us or later, and else leaves it unchanged. */
+int erased_ids_cover(const struct erased_ids *erased, struct slice distinct_id, int64_t time_us,
+                     bool *found, struct err *e) MUST_CHECK;
 
 #endif
