@@ -8,10 +8,11 @@
 #include "net/net.h"
 #include "term/args.h"
 #include "term/output.h"
+#include "term/question.h"
 
-#define VERB           IMPORT_VERB
-#define DEFAULT_SOURCE "import"
-#define UNDO_PAGE      "\"Undo an import\" in docs/guides/undo-an-import.md"
+#define VERB      IMPORT_VERB
+#define UNDO_PAGE "\"Undo an import\" in docs/guides/undo-an-import.md"
+#define ANSWER_S  60
 
 struct run {
     struct client_target target;
@@ -20,6 +21,7 @@ struct run {
     struct import_options options;
     struct import_totals totals;
     struct import_warnings warnings;
+    struct import_effects effects;
     struct import_parquet parquet;
     struct import_files files;
 };
@@ -28,7 +30,7 @@ struct run {
 static bool print_totals(struct run *run, bool complete)
 {
     const struct import_totals *t = &run->totals;
-    char more[64] = "";
+    char erased[64] = "", more[64] = "";
 
     if (run->options.before != NULL) {
         (void)snprintf(more, sizeof more,
@@ -41,29 +43,104 @@ static bool print_totals(struct run *run, bool complete)
     }
     if (run->json) {
         output_printf("{\"imported\":%" PRIu64 ",\"duplicates\":%" PRIu64 ",\"invalid\":%" PRIu64
-                      ",\"complete\":%s%s}\n",
-                      t->imported, t->duplicates, t->invalid, complete ? "true" : "false", more);
-    } else {
-        output_printf(IMPORT_TOTALS "%s\n", t->imported, t->duplicates, t->invalid, more);
+                      ",\"erased\":%" PRIu64 ",\"complete\":%s%s}\n",
+                      t->imported, t->duplicates, t->invalid, t->erased,
+                      complete ? "true" : "false", more);
+        return true;
     }
+    if (t->erased > 0) {
+        (void)snprintf(erased, sizeof erased, ", %" PRIu64 " erased", t->erased);
+    }
+    output_printf(IMPORT_TOTALS "%s%s\n", t->imported, t->duplicates, t->invalid, erased, more);
     return true;
+}
+
+/* With --yes, and in a dry run, the checks only print, so they need no pass of their own. */
+static bool only_warns(const struct run *run)
+{
+    return run->yes || run->dry_run;
+}
+
+static bool has_pipe(const struct args *args)
+{
+    for (unsigned i = 0; i < args->operand_count; i++) {
+        if (import_paths_is_pipe(args->operand[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Stops the run if the files raise a doubt that nobody settles. */
+static void check_files(struct run *run, const struct args *args)
+{
+    struct import_files *files = &run->files;
+    struct import_messages *messages = &run->totals.messages;
+
+    if (!only_warns(run) || run->options.id != NULL) {
+        import_paths_check(files, args->operand, args->operand_count, !only_warns(run));
+    }
+    if (files->stopped) {
+        return;
+    }
+    import_effects_settle(&run->effects, !has_pipe(args));
+    /* Beside a pipe, a row could be taken for the answer, and its own doubts are still to come. */
+    if (messages->doubts > 0 && !has_pipe(args) &&
+        question_continue(VERB, "Import the rows as they are?", ANSWER_S)) {
+        messages->doubts = 0;
+    }
+    files->stopped = messages->doubts > 0;
+}
+
+static void read_inputs(struct run *run, const struct args *args)
+{
+    struct import_files *files = &run->files;
+
+    for (unsigned i = 0; i < args->operand_count && !files->stopped; i++) {
+        files->inspects = only_warns(run) || import_paths_is_pipe(args->operand[i]);
+        import_paths_read(files, args->operand[i]);
+        if (files->inspects && !only_warns(run)) {
+            import_effects_settle(&run->effects, false);
+            files->stopped |= run->totals.messages.doubts > 0;
+        }
+    }
+    if (only_warns(run)) {
+        import_effects_settle(&run->effects, !has_pipe(args));
+    }
+    if (files->manifests > 0 && files->manifests == files->files) {
+        output_error(VERB, "only manifests were given; import the files that they list");
+        files->unreadable++;
+    }
+}
+
+static int refuse(const struct run *run)
+{
+    if (run->totals.imported > 0) {
+        output_error(VERB, "stopped at a guess, after the rows that the totals count, because a "
+                           "pipe cannot be checked ahead. Settle it as named above, or add --yes. "
+                           "Another --id would store those rows again; see " UNDO_PAGE);
+        return EXIT_FAILED;
+    }
+    output_error(VERB,
+                 "%s, because the import would have to guess; settle that as named above, or add "
+                 "--yes to import the rows as they are",
+                 run->dry_run ? "nothing would be stored" : "nothing was stored");
+    return EXIT_USAGE;
 }
 
 static int import_files(struct run *run, const struct args *args)
 {
     struct import_files *files = &run->files;
 
-    for (unsigned i = 0; i < args->operand_count && !files->stopped; i++) {
-        import_paths_read(files, args->operand[i]);
+    if (!files->stopped) {
+        check_files(run, args);
     }
-    if (files->manifests > 0 && files->manifests == files->files) {
-        output_error(VERB, "only manifests were given; import the files that they list");
-        files->unreadable++;
-    }
-    if (files->declined) {
+    read_inputs(run, args);
+    bool doubted = run->totals.messages.doubts > 0;
+    if (doubted && !run->dry_run) {
         import_cancel(files->import);
     }
-    bool finished = !files->stopped && (run->dry_run || import_finish(files->import));
+    bool finished = !files->stopped && !doubted && (run->dry_run || import_finish(files->import));
     bool complete = finished && files->unreadable == 0;
     import_warnings_end(&run->warnings);
     if (files->lacks_column) {
@@ -71,10 +148,8 @@ static int import_files(struct run *run, const struct args *args)
     }
     import_messages_end(&run->totals.messages);
     bool printed = print_totals(run, complete);
-    if (files->declined) {
-        output_error(VERB, "stopped before the first overlapping event; to import only the older "
-                           "events, run it again with the --before from the warning");
-        return EXIT_FAILED;
+    if (doubted) {
+        return refuse(run);
     }
     if (!printed || !complete) {
         output_error(VERB, "the import %s incomplete%s", run->dry_run ? "would be" : "is",
@@ -94,13 +169,30 @@ static int fail(const struct err *e)
     return e->code == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
 }
 
+/* Stops the run if a check is possible, but has failed. */
+static void read_project(struct run *run, const char *path)
+{
+    struct import_project *project = &run->effects.project;
+    /* With new IDs, live events of the import's own source are no longer its duplicates. */
+    const char *source = run->options.attempt != NULL ? IMPORT_DEFAULT_SOURCE : run->options.source;
+
+    import_project_read(run->target, path, source, only_warns(run), project);
+    if (project->failed && !only_warns(run)) {
+        output_error(VERB,
+                     "nothing was stored, because this could not be checked: %s; run it again, or "
+                     "add --yes to import without that check",
+                     project->unchecked);
+        run->files.stopped = true;
+    } else if (project->unchecked[0] != '\0' && (run->dry_run || !run->yes)) {
+        output_error(VERB, "not checked: %s", project->unchecked);
+    }
+}
+
 /* A dry run goes ahead without a server. */
 static int connect_and_import(struct run *run, const struct args *args)
 {
     struct client_target without_retries = run->target;
-    struct import_project *project = &run->warnings.project;
-    struct buf project_path = {0}, path = {0}, query = {0};
-    bool has_new_ids = run->options.attempt != NULL;
+    struct buf project_path = {0}, path = {0}, query = {0}, dry_query = {0};
     struct client *client = NULL;
     struct err e = {0};
 
@@ -109,68 +201,58 @@ static int connect_and_import(struct run *run, const struct args *args)
     buf_put_slice(&path, buf_slice(&project_path));
     buf_put(&path, "/import", sizeof "/import");
     buf_put_char(&project_path, '\0');
-    if (run->source != NULL) {
-        net_put_query(&query, "source", slice_cstr(run->source));
-    }
+    net_put_query(&query, "source", slice_cstr(run->options.source));
+    buf_put_slice(&dry_query, buf_slice(&query));
+    net_put_query(&dry_query, "dry_run", SLICE("true"));
     buf_put_char(&query, '\0');
+    buf_put_char(&dry_query, '\0');
     const struct client_request request = {.path = path.ptr, .query = query.ptr};
-    int r = project_path.failed || path.failed || query.failed
+    int r = project_path.failed || path.failed || query.failed || dry_query.failed
                 ? err_set(&e, ERR_NO_MEMORY, "out of memory")
                 : client_open(&client, &without_retries, &e);
     if (r == 0 && !run->dry_run) {
         r = import_open(&run->files.import, client, run->target.retry_s, &request, &run->totals,
                         &e);
     }
+    run->effects = (struct import_effects){.options = &run->options,
+                                           .messages = &run->totals.messages,
+                                           .client = client,
+                                           .retry_s = run->target.retry_s,
+                                           .dry_run = {.path = path.ptr, .query = dry_query.ptr}};
     if (r == 0) {
-        /* With new IDs, live events of the import's own source are no longer its duplicates. */
-        import_project_read(client, project_path.ptr,
-                            has_new_ids ? DEFAULT_SOURCE : run->options.source, project);
-    }
-    if (run->dry_run && r != 0) {
+        read_project(run, project_path.ptr);
+    } else if (run->dry_run) {
         output_error(VERB, "not checked: the project (%s)", e.text);
-    } else if ((run->dry_run || has_new_ids) && project->unchecked[0] != '\0') {
-        output_error(VERB, "not checked: %s", project->unchecked);
     }
     int code = r == 0 || run->dry_run ? import_files(run, args) : fail(&e);
+    import_effects_free(&run->effects);
     import_close(run->files.import);
     client_close(client);
     buf_free(&project_path);
     buf_free(&path);
     buf_free(&query);
+    buf_free(&dry_query);
     return code;
 }
 
-static bool may_ask(const struct run *run, const struct args *args)
-{
-    for (unsigned i = 0; i < args->operand_count; i++) {
-        if (strcmp(args->operand[i], "-") == 0 || strcmp(args->operand[i], "/dev/stdin") == 0) {
-            return false; /* a row would be taken for the answer */
-        }
-    }
-    return !run->yes && !run->dry_run;
-}
-
-static int check_and_import(struct run *run, const struct args *args)
+static int prepare_and_import(struct run *run, const struct args *args)
 {
     static struct import_preview preview;
     struct err e = {0};
-    int code = EXIT_USAGE;
 
-    run->options.source = run->source != NULL ? run->source : DEFAULT_SOURCE;
-    run->warnings.options = &run->options;
-    run->warnings.messages = &run->totals.messages;
+    run->options.source = run->source != NULL ? run->source : IMPORT_DEFAULT_SOURCE;
+    run->totals.messages.is_confirmed = run->yes;
+    run->warnings = (struct import_warnings){.options = &run->options,
+                                             .messages = &run->totals.messages,
+                                             .project_zone = run->effects.project.timezone};
     run->files = (struct import_files){.options = &run->options,
                                        .preview = run->dry_run ? &preview : NULL,
                                        .totals = &run->totals,
                                        .warnings = &run->warnings,
-                                       .parquet = &run->parquet,
-                                       .asks = may_ask(run, args)};
-    if (import_options_prepare(&run->options, &e) != 0) {
-        code = fail(&e);
-    } else if (run->options.id == NULL ||
-               import_paths_have_id(&run->files, args->operand, args->operand_count)) {
-        code = connect_and_import(run, args);
-    }
+                                       .effects = &run->effects,
+                                       .parquet = &run->parquet};
+    int code =
+        import_options_prepare(&run->options, &e) != 0 ? fail(&e) : connect_and_import(run, args);
     import_parquet_close(&run->parquet);
     buf_free(&run->options.zone.periods);
     buf_free(&preview.example);
@@ -189,7 +271,7 @@ int verb_import(int argc, char **argv)
         OPTION_TEXT("before", &run.options.before, "TIME",
                     "leave out events from this date or time on"),
         OPTION_TEXT("timezone", &run.options.timezone, "ZONE",
-                    "zone of local times, such as Europe/Berlin (default UTC)"),
+                    "zone of times that have none, such as Europe/Berlin or UTC"),
         OPTION_TEXT("id", &run.options.id, "COLUMN",
                     "column or property that identifies an event, with its name"),
         OPTION_TEXT("attempt", &run.options.attempt, "NAME",
@@ -197,7 +279,8 @@ int verb_import(int argc, char **argv)
         OPTION_TEXT("engine-library", &run.parquet.library, "FILE",
                     "path of libchdb.so, for Parquet (default: found as by serve)"),
         OPTION_SWITCH("dry-run", &run.dry_run, "show the contents and warnings, and store nothing"),
-        OPTION_SWITCH("yes", &run.yes, "do not ask if the import overlaps live events"),
+        OPTION_SWITCH("yes", &run.yes,
+                      "import despite repeated rows, unknown zones, overlaps or webhooks"),
         CLIENT_OPTIONS(run.target),
         OPTION_SWITCH("json", &run.json, "print the totals as JSON"),
     };
@@ -206,7 +289,8 @@ int verb_import(int argc, char **argv)
         .operands = "PROJECT FILE...",
         .about = "Imports CSV files and the exports of PostHog, Segment, Mixpanel, Amplitude,\n"
                  "Umami and Tallyman. FILE may be compressed, a ZIP archive, a folder, or - for\n"
-                 "standard input. An import is hard to undo, so try --dry-run first.\n"
+                 "standard input. An import is hard to undo, so files are checked first. If it\n"
+                 "would have to guess, it stores nothing, names the remedy and exits with 2.\n"
                  "Running it again creates no duplicates. Invalid lines are reported and skipped,\n"
                  "and make the exit status 4.\n",
         ARG_OPTIONS(options),
@@ -222,5 +306,5 @@ int verb_import(int argc, char **argv)
     if (!command_take_project_before_files(VERB, &args, &run.options.project)) {
         return EXIT_USAGE;
     }
-    return output_close(VERB, check_and_import(&run, &args));
+    return output_close(VERB, prepare_and_import(&run, &args));
 }

@@ -7,7 +7,6 @@
 #include "base/text.h"
 #include "os/os.h"
 #include "term/output.h"
-#include "term/pause.h"
 
 #define POLL_MS 200
 
@@ -29,12 +28,11 @@ static bool is_answer(struct slice line, struct slice word)
 bool question_continue(const char *verb, const char *question, unsigned seconds)
 {
     uint64_t deadline_ns = os_clock_mono_ns() + seconds * NS_PER_S;
-    bool explained_end_of_input = false;
 
     if (!is_attended()) {
-        return true;
+        return false;
     }
-    output_error(verb, "%s Type yes or no (yes after %u seconds):", question, seconds);
+    output_error(verb, "%s Type yes or no (no after %u seconds):", question, seconds);
     while (os_clock_mono_ns() < deadline_ns && is_attended()) {
         struct pollfd input = {.fd = STDIN_FILENO, .events = POLLIN};
         char text[256];
@@ -43,19 +41,14 @@ bool question_continue(const char *verb, const char *question, unsigned seconds)
             continue;
         }
         ssize_t len = os_read(STDIN_FILENO, text, sizeof text);
-        if (len == 0 && !explained_end_of_input) {
-            output_error(verb, "the end of input does not cancel; type no to cancel:");
-            explained_end_of_input = true;
-        } else if (len <= 0) {
-            pause_ms(POLL_MS);
-        } else if (is_answer(slice_of(text, (size_t)len), SLICE("yes"))) {
-            return true;
-        } else if (is_answer(slice_of(text, (size_t)len), SLICE("no"))) {
+        if (len <= 0 || is_answer(slice_of(text, (size_t)len), SLICE("no"))) {
             return false;
-        } else {
-            output_error(verb, "Type yes or no:");
         }
+        if (is_answer(slice_of(text, (size_t)len), SLICE("yes"))) {
+            return true;
+        }
+        output_error(verb, "Type yes or no:");
     }
-    output_error(verb, "no answer; continuing");
-    return true;
+    output_error(verb, "no answer");
+    return false;
 }

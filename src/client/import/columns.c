@@ -42,6 +42,27 @@ static bool is_guarded(struct slice cell)
     return cell.ptr[0] == '\'' && import_cell_span(slice_from(cell, 1), "+-=@") > 0;
 }
 
+/* As text, the cell is kept as it was written. As a number, it may be 1,000 times too low. */
+static void note_ambiguous(struct writer *w, struct slice cell, bool is_text)
+{
+    struct import_table *t = w->table;
+
+    if (is_text && t->warned_of_numbers) {
+        return;
+    }
+    (void)snprintf(is_text ? t->message : t->guess, sizeof t->message,
+                   "%.*s is ambiguous, and is read as %s; save numbers with a decimal point, "
+                   "without thousands separators, and with commas between cells",
+                   (int)text_shorten(cell, 60).len, cell.ptr,
+                   is_text ? "text" : "a decimal fraction");
+    if (is_text) {
+        t->warned_of_numbers = true;
+        t->warning = t->message;
+    } else {
+        w->out->guess = t->guess;
+    }
+}
+
 static void put_cell(struct writer *w, const struct import_column *c)
 {
     struct slice cell = w->row->cell[c->index];
@@ -63,14 +84,8 @@ static void put_cell(struct writer *w, const struct import_column *c)
     if (c->role == OBJECT && !slice_starts(value, SLICE("{"))) {
         w->invalid = "properties must be a JSON object";
     }
-    if (ambiguous && !t->warned_of_numbers) {
-        t->warned_of_numbers = true;
-        (void)snprintf(t->message, sizeof t->message,
-                       "%.*s is ambiguous, and is read as %s; save numbers with a decimal point, "
-                       "without thousands separators, and with commas between cells",
-                       (int)text_shorten(cell, 60).len, cell.ptr,
-                       slice_starts(value, SLICE("\"")) ? "text" : "a decimal fraction");
-        t->warning = t->message;
+    if (ambiguous) {
+        note_ambiguous(w, cell, slice_starts(value, SLICE("\"")));
     }
     if (!w->has_uuid) {
         for (size_t i = 0; i < c->path.len; i++) {
@@ -166,6 +181,10 @@ static const char *convert(struct import_table *t, const struct import_row *row,
         import_put_uuid(out, "csv");
     }
     buf_put_char(&out->text, '}');
+    out->has_own_id = w.has_uuid && !t->is_posthog;
+    if (t->is_posthogs_own && w.has_uuid && out->clock == IMPORT_CLOCK_UNKNOWN) {
+        out->clock = IMPORT_CLOCK_USUALLY_UTC;
+    }
     return w.invalid;
 }
 
@@ -286,6 +305,7 @@ void import_columns_start(struct import_table *t)
         for (size_t k = 0; k < REQUIRED; k++) {
             has[k] |= import_table_is(name, fields[k].name);
         }
+        t->is_posthogs_own |= import_is_posthogs_field(name);
         posthog |= import_table_is(text_take_until(&name, '.'), "properties");
     }
     for (size_t k = 0; k < REQUIRED; k++) {

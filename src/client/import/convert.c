@@ -71,6 +71,9 @@ void import_line_clear(struct import_line *line)
     line->clock = IMPORT_CLOCK_FIXED;
     line->processed_us = 0;
     line->lacks_id = false;
+    line->counts_copies = false;
+    line->has_own_id = false;
+    line->guess = NULL;
     line->deleted = false;
 }
 
@@ -97,6 +100,13 @@ bool import_is_flattened(struct slice record, struct slice name)
         }
     }
     return false;
+}
+
+bool import_is_posthogs_field(struct slice name)
+{
+    return slice_eq(name, SLICE("elements_chain")) || slice_eq(name, SLICE("elements")) ||
+           slice_eq(name, SLICE("person_properties")) || slice_eq(name, SLICE("_inserted_at")) ||
+           slice_eq(name, SLICE("bq_ingested_timestamp"));
 }
 
 bool import_time(struct slice text, int64_t *us, bool *local)

@@ -21,7 +21,7 @@ enum import_clock {
     IMPORT_CLOCK_FIXED,       /* no: the text or the format states the zone */
     IMPORT_CLOCK_UMAMI,       /* yes, with a warning, because Umami Cloud exports UTC */
     IMPORT_CLOCK_USUALLY_UTC, /* yes */
-    IMPORT_CLOCK_UNKNOWN,     /* yes, and its absence gets a warning */
+    IMPORT_CLOCK_UNKNOWN,     /* yes, and without it the zone would be a guess */
 };
 
 /* A converted record, with its time as written, and the facts that the text no longer shows. */
@@ -33,6 +33,9 @@ struct import_line {
     enum import_clock clock;
     int64_t processed_us; /* when the service received the event, or 0 */
     bool lacks_id;        /* the UUID is a hash of the record's values */
+    bool counts_copies;   /* with lacks_id: the service counts equal records as separate events */
+    bool has_own_id;      /* the UUID is from a table that no known service wrote */
+    const char *guess;    /* says which value could be read in two ways, or is NULL */
     bool deleted;         /* the service marks the record as deleted, so `text` is empty */
 };
 /* Empties it for the next record. */
@@ -53,6 +56,8 @@ static inline struct slice import_either(struct slice first, struct slice second
 bool import_time(struct slice text, int64_t *us, bool *local);
 /* True for a field such as properties.plan, unless the record also has it in `properties`. */
 bool import_is_flattened(struct slice record, struct slice name);
+/* True for a field that PostHog's exports have beside those of the event itself. */
+bool import_is_posthogs_field(struct slice name);
 /* The escaped text of a JSON string or number; empty for any other value. */
 struct slice import_text(struct slice value);
 /* Appends a string field from escaped text, unless that is empty. */

@@ -2,6 +2,8 @@
  * validation is left to the server. */
 #include "client/import/event.h"
 
+#include <stdio.h>
+
 #include "base/text.h"
 #include "base/timefmt.h"
 #include "client/import/preview.h"
@@ -57,7 +59,7 @@ int import_options_prepare(struct import_options *o, struct err *e)
 /* ---- reading ---- */
 
 /* False unless the text is an object. */
-static bool read_fields(struct slice text, struct slice *fields, bool *flattened)
+static bool read_fields(struct slice text, struct slice *fields, bool *flattened, bool *is_posthogs)
 {
     struct json_iter it = json_iter_object(text);
 
@@ -74,8 +76,9 @@ static bool read_fields(struct slice text, struct slice *fields, bool *flattened
         }
         if (i < COUNT) {
             fields[i] = value;
-        } else if (value.len > 0 && !*flattened) {
-            *flattened = import_is_flattened(text, name);
+        } else {
+            *flattened = *flattened || (value.len > 0 && import_is_flattened(text, name));
+            *is_posthogs = *is_posthogs || import_is_posthogs_field(name);
         }
     }
     return it.ended;
@@ -87,11 +90,9 @@ static bool is_missing(struct slice id)
     return id.len == 0 || slice_eq(id, SLICE("NaN")) || slice_eq(id, SLICE("nan"));
 }
 
-static bool is_uuid(struct slice value)
+static bool read_uuid(struct slice value, struct uuid *out)
 {
-    struct uuid uuid;
-
-    return identity_parse_loose(import_text(value), &uuid) && !uuid_is_zero(&uuid);
+    return identity_parse_loose(import_text(value), out) && !uuid_is_zero(out);
 }
 
 static bool read_time(const struct slice *f, struct buf *scratch, int64_t *us, bool *local)
@@ -129,28 +130,31 @@ const char *import_event_read(const struct import_options *o, struct slice recor
                               struct import_line *line, struct import_event *out)
 {
     struct slice f[COUNT] = {0};
-    bool flattened = false, local = false;
+    bool flattened = false, is_posthogs = false, local = false;
 
     *out = (struct import_event){.text = import_either(buf_slice(&line->text), record),
                                  .clock = line->clock,
                                  .processed_us = line->processed_us};
-    if (!read_fields(capture_trim(out->text), f, &flattened)) {
+    if (!read_fields(capture_trim(out->text), f, &flattened, &is_posthogs)) {
         return NULL;
     }
     if (flattened) {
         return IMPORT_FLATTENED;
     }
     out->found = read_time(f, &line->scratch, &out->written_us, &local);
+    out->is_segment =
+        f[DISTINCT_ID].len == 0 && f[TYPE].len + f[USER_ID].len + f[ANONYMOUS_ID].len > 0;
+    out->is_stamped = out->is_segment && f[SEGMENT_RECEIVED].len > 0;
+    out->name = import_text(import_either(f[EVENT], f[NAME]));
+    out->user = import_text(import_either(f[DISTINCT_ID], f[USER_ID]));
+    out->has_uuid =
+        !out->is_segment && (read_uuid(f[UUID], &out->uuid) || read_uuid(f[ID], &out->uuid));
     if (local && (f[TYPE].len == 0 || f[RECEIVED_AT].len == 0)) { /* Tallyman exports UTC */
-        out->clock = IMPORT_CLOCK_UNKNOWN;
+        bool is_services = out->is_stamped || (out->has_uuid && is_posthogs);
+        out->clock = is_services ? IMPORT_CLOCK_USUALLY_UTC : IMPORT_CLOCK_UNKNOWN;
     }
     out->time_us = out->clock == IMPORT_CLOCK_FIXED ? out->written_us
                                                     : import_zone_to_utc(&o->zone, out->written_us);
-    out->is_segment =
-        f[DISTINCT_ID].len == 0 && f[TYPE].len + f[USER_ID].len + f[ANONYMOUS_ID].len > 0;
-    out->name = import_text(import_either(f[EVENT], f[NAME]));
-    out->user = import_text(import_either(f[DISTINCT_ID], f[USER_ID]));
-    out->has_uuid = !out->is_segment && (is_uuid(f[UUID]) || is_uuid(f[ID]));
     out->is_own_export =
         out->has_uuid && f[TYPE].len > 0 && f[RECEIVED_AT].len > 0 && f[SOURCE].len > 0;
     out->has_id = (out->has_uuid && !line->lacks_id) || import_text(f[MESSAGE_ID]).len > 0;
@@ -181,6 +185,16 @@ static void derive_attempt_uuid(const char *attempt, struct uuid *uuid)
 
     uuid_text(text, uuid);
     identity_derive(SLICE("--attempt"), slice_cstr(attempt), slice_of(text, sizeof text), uuid);
+}
+
+/* The first of several equal records keeps its UUID. These inputs must never change either. */
+static void derive_copy_uuid(const struct import_event *event, struct uuid *out)
+{
+    char number[24], text[UUID_TEXT_LEN];
+
+    (void)snprintf(number, sizeof number, "%lld", (long long)event->copy);
+    uuid_text(text, &event->uuid);
+    identity_derive(SLICE("--copy"), slice_cstr(number), slice_of(text, sizeof text), out);
 }
 
 /* Copies the event with its new time, and with `uuid` unless that is zero. */
@@ -219,7 +233,8 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
     struct slice text = capture_trim(event->text);
 
     if (!event->found ||
-        (o->id == NULL && o->attempt == NULL && event->time_us == event->written_us) ||
+        (o->id == NULL && o->attempt == NULL && event->copy == 0 &&
+         event->time_us == event->written_us) ||
         (line->text.len == 0 && json_event_check(text, &text, NULL) != 0)) {
         return NULL;
     }
@@ -230,6 +245,8 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
     bool has_memory = true;
     if (o->id != NULL) {
         derive_uuid(event, &line->scratch, &uuid);
+    } else if (event->copy > 0) {
+        derive_copy_uuid(event, &uuid);
     } else if (o->attempt != NULL) {
         has_memory = import_preview_uuid(o->project, o->source, text, &uuid);
     } else if (!event->has_uuid) {
@@ -243,7 +260,10 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
         derive_attempt_uuid(o->attempt, &uuid);
     }
     put_event(line, event, &uuid);
-    event->new_uuid = uuid;
+    if (!uuid_is_zero(&uuid)) {
+        event->uuid = uuid;
+        event->has_uuid = true;
+    }
     event->text = buf_slice(&line->rewritten);
     return NULL;
 }

@@ -7,6 +7,8 @@
 #include "client/import/convert.h"
 #include "client/import/zone.h"
 
+#define IMPORT_DEFAULT_SOURCE "import"
+
 struct import_options {
     const char *project, *source;
     const char *before, *timezone, *id, *attempt; /* as given, or NULL */
@@ -18,13 +20,15 @@ struct import_options {
 struct import_event {
     bool found; /* false for a person, or for a line that the server will reject */
     bool is_segment, has_id, has_uuid;
+    bool is_stamped;    /* Segment has noted its arrival, so an equal row is the same call */
     bool is_own_export; /* a row that Tallyman exported, with its UUID and source */
     enum import_clock clock;
     int64_t time_us; /* after --timezone */
     int64_t written_us, processed_us;
     struct slice text, name, user;
-    struct slice id;      /* the value that --id names */
-    struct uuid new_uuid; /* set by import_event_rewrite, or zero */
+    struct slice id;  /* the value that --id names */
+    struct uuid uuid; /* with has_uuid; import_event_rewrite replaces it */
+    int64_t copy;     /* for line->counts_copies: the file's earlier records with this UUID */
 };
 
 /* Sets before_us and zone. Fails with ERR_USAGE. Call it before any thread starts. */
@@ -34,7 +38,8 @@ int import_options_prepare(struct import_options *o, struct err *e) MUST_CHECK;
  * These two return NULL, or why the line is invalid. */
 const char *import_event_read(const struct import_options *o, struct slice record,
                               struct import_line *line, struct import_event *out);
-/* Applies --timezone, --id and --attempt to event->text, which may then be in line->rewritten. */
+/* Applies --timezone, --id, --attempt and event->copy to event->text, which may then be in
+ * line->rewritten. */
 const char *import_event_rewrite(const struct import_options *o, struct import_line *line,
                                  struct import_event *event);
 

@@ -15,11 +15,9 @@
 #include "os/text_file.h"
 #include "term/output.h"
 #include "term/progress.h"
-#include "term/question.h"
 #include "json/tolerant.h"
 
 #define LOG_EVERY_NS UINT64_C(10000000000)
-#define ANSWER_S     60
 
 struct file {
     struct import_files *run;
@@ -33,6 +31,7 @@ struct file {
     struct import_line converted;
     struct import_csv *csv; /* these two are NULL for JSON */
     struct import_table *table;
+    struct import_repeats copies;
     uint64_t line, left_out;
     struct progress progress;
     const char *problem; /* why the file is skipped */
@@ -42,7 +41,7 @@ struct file {
 
 void import_files_report(struct import_files *run, const struct err *e)
 {
-    if (!run->checking) {
+    if (!run->is_check) {
         output_error(IMPORT_VERB, "%s", e->text);
     }
     run->unreadable++;
@@ -51,7 +50,7 @@ void import_files_report(struct import_files *run, const struct err *e)
 static bool wants_more(const struct file *f)
 {
     return f->problem == NULL && f->split.format != IMPORT_MANIFEST && !f->run->stopped &&
-           !(f->run->checking && f->has_id_column);
+           !(f->run->is_check && !f->run->inspects && f->has_id_column);
 }
 
 static bool check_memory(struct file *f)
@@ -66,7 +65,34 @@ static bool check_memory(struct file *f)
     return !f->run->stopped;
 }
 
-/* Applies the options, and sends or previews the line. Returns NULL, or why it is invalid. */
+/* A service that has no ID for an event counts each of its records. Copies are numbered within a
+ * file, so that exports which overlap give them the same UUIDs. */
+static void number_copy(struct file *f, struct import_event *event)
+{
+    struct import_sighting first = {0};
+    struct err e = {0};
+
+    if (import_repeats_add(&f->copies, &event->uuid, &first, &e) != 0) {
+        output_error(IMPORT_VERB, "%s", e.text);
+        f->run->stopped = true;
+    }
+    event->copy = first.repeats;
+}
+
+/* A pipe is inspected while it is imported, so no batch leaves before it has passed the checks. */
+static void send_line(struct file *f, struct slice text)
+{
+    struct import_files *run = f->run;
+
+    if (run->inspects && import_would_send(run->import, text)) {
+        import_effects_settle(run->effects, false);
+        run->stopped = run->totals->messages.doubts > 0;
+    }
+    run->stopped = run->stopped || !import_add(run->import, f->name, f->line, text);
+}
+
+/* Applies the options, and checks, sends or previews the line.
+ * Returns NULL, or why it is invalid. */
 static const char *add_line(struct file *f, struct slice record, struct err *e)
 {
     struct import_files *run = f->run;
@@ -75,29 +101,29 @@ static const char *add_line(struct file *f, struct slice record, struct err *e)
 
     f->has_events |= event.found;
     f->has_id_column |= event.id.len > 0;
-    if (invalid != NULL || run->checking) {
+    if (invalid != NULL || (run->is_check && !run->inspects)) {
         return invalid;
     }
     if (event.found && run->options->before != NULL && event.time_us >= run->options->before_us) {
         run->after_cutoff++;
         return NULL;
     }
+    if (f->converted.counts_copies && run->options->id == NULL) {
+        number_copy(f, &event);
+    }
     invalid = import_event_rewrite(run->options, &f->converted, &event);
     if (invalid != NULL || !check_memory(f)) {
         return invalid;
     }
-    if (event.found) {
-        import_warnings_add(run->warnings, f->name, f->line, &event);
+    if (event.found && run->inspects) {
+        import_warnings_add(run->warnings, f->name, f->line, &f->converted, &event);
+        import_effects_add(run->effects, f->name, f->line, &event);
     }
-    if (run->asks && run->warnings->warned_of_overlap) {
-        run->asks = false;
-        if (!question_continue(IMPORT_VERB, "Import the overlapping events too?", ANSWER_S)) {
-            run->declined = run->stopped = true;
-            return NULL;
-        }
+    if (run->is_check) {
+        return NULL;
     }
     if (run->preview == NULL) {
-        run->stopped = !import_add(run->import, f->name, f->line, event.text);
+        send_line(f, event.text);
         return NULL;
     }
     const char *format = f->service != NULL ? f->service : "JSON";
@@ -122,7 +148,7 @@ static bool submit(struct file *f, const struct buf *record, const char *invalid
     } else if (invalid == NULL && record->len + f->converted.text.len > 0) {
         invalid = add_line(f, buf_slice(record), &e);
     }
-    if (invalid != NULL && !run->checking) {
+    if (invalid != NULL && !run->is_check) {
         import_messages_invalid(&run->totals->messages, f->name, f->line, invalid);
         run->totals->invalid++;
     }
@@ -179,7 +205,7 @@ static bool add_row(void *ctx, const struct import_row *row)
         f->has_id_column = t->id_index != SIZE_MAX;
         check_id_column(f);
     }
-    if (t->warning != NULL && !f->run->checking) {
+    if (t->warning != NULL && f->run->inspects) {
         import_messages_warn(&f->run->totals->messages, f->name, f->line, t->warning);
         t->warning = NULL;
     }
@@ -234,6 +260,18 @@ static void detect(struct file *f)
     }
 }
 
+static void log_progress(const struct file *f)
+{
+    const struct import_totals *t = f->run->totals;
+
+    if (f->run->is_check) {
+        output_error(IMPORT_VERB, "checking line %" PRIu64 " of %s", f->line, f->name);
+    } else {
+        output_error(IMPORT_VERB, "at line %" PRIu64 " of %s: " IMPORT_TOTALS, f->line, f->name,
+                     t->imported, t->duplicates, t->invalid);
+    }
+}
+
 static bool add_text(void *ctx, struct slice text)
 {
     struct file *f = ctx;
@@ -254,8 +292,7 @@ static bool add_text(void *ctx, struct slice text)
     if (!f->progress.enabled && run->import != NULL &&
         os_clock_mono_ns() - run->logged_ns >= LOG_EVERY_NS) {
         run->logged_ns = os_clock_mono_ns();
-        output_error(IMPORT_VERB, "at line %" PRIu64 " of %s: " IMPORT_TOTALS, f->line, f->name,
-                     run->totals->imported, run->totals->duplicates, run->totals->invalid);
+        log_progress(f);
     }
     return wants_more(f);
 }
@@ -265,12 +302,12 @@ static int read_text(struct file *f, struct text_file *text, uint64_t size, stru
     struct slice chunk;
     int r;
 
-    progress_start_silent(&f->progress, IMPORT_VERB, size, 0);
+    progress_start_silent(&f->progress, f->run->is_check ? "check" : IMPORT_VERB, size, 0);
     while ((r = text_file_next(text, &chunk, e)) > 0 && add_text(f, chunk)) {
         progress_update(&f->progress, text_file_offset(text));
     }
     progress_end();
-    if (r == 0 && f->start.len == 0 && !f->run->checking) {
+    if (r == 0 && f->start.len == 0 && !f->run->is_check) {
         output_error(IMPORT_VERB, "warning: %s is empty", f->name);
     }
     return r < 0 ? r : 0;
@@ -317,7 +354,7 @@ static void end_file(struct file *f, int r, struct err *e)
     check_id_column(f);
     if (r != 0) {
         import_files_report(run, e);
-    } else if (!run->checking) {
+    } else if (!run->is_check) {
         report_skipped(f);
     }
     import_warnings_end_file(run->warnings);
@@ -330,6 +367,7 @@ static void end_file(struct file *f, int r, struct err *e)
     }
     free(f->csv);
     free(f->table);
+    import_repeats_close(&f->copies);
     import_split_free(&f->split);
     import_line_free(&f->converted);
     buf_free(&f->start);
@@ -347,7 +385,7 @@ static bool read_member(void *ctx, const struct import_member *m)
     }
     if (m->error.code != 0) {
         import_files_report(run, &m->error);
-    } else if (!run->checking && (m->text == NULL || f.split.format == IMPORT_MANIFEST)) {
+    } else if (!run->is_check && (m->text == NULL || f.split.format == IMPORT_MANIFEST)) {
         output_error(IMPORT_VERB, "%s is skipped: it only describes other files", m->name);
     }
     return !run->stopped;

@@ -3,6 +3,7 @@
 #ifndef CLIENT_IMPORT_FILES_H
 #define CLIENT_IMPORT_FILES_H
 
+#include "client/import/effects.h"
 #include "client/import/import.h"
 #include "client/import/parquet.h"
 #include "client/import/preview.h"
@@ -15,15 +16,15 @@ struct import_files {
     struct import_preview *preview; /* instead of `import`, for a dry run */
     struct import_totals *totals;
     struct import_warnings *warnings;
+    struct import_effects *effects;
     struct import_parquet *parquet;
     uint64_t files, manifests, unreadable;
     uint64_t left_out;     /* rows that belong to an export, but cannot be imported */
     uint64_t after_cutoff; /* events that --before leaves out */
     uint64_t logged_ns;
-    bool checking;     /* it only looks for the column of --id, and reports nothing else */
-    bool lacks_column; /* a file has no such column */
-    bool asks;         /* whether to continue, at the first overlap with live events */
-    bool declined;     /* the answer was no */
+    bool is_check;     /* the pass before the import: it sends nothing, and reports no failure */
+    bool inspects;     /* the current input goes through `warnings` and `effects` */
+    bool lacks_column; /* a file has no column for --id */
     bool stopped;      /* the import cannot continue */
 };
 

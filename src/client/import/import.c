@@ -76,13 +76,14 @@ static void report_line(struct import *im, const struct batch *b, size_t index, 
 static bool count_response(struct import *im, const struct batch *b)
 {
     struct slice body = buf_slice(&b->response.body), errors, item;
-    uint64_t accepted, duplicates, index, invalid = 0;
+    uint64_t accepted, duplicates, index, invalid = 0, erased = 0;
     char reason[512];
 
     if (!json_field_u64(body, "accepted", &accepted) ||
         !json_field_u64(body, "duplicates", &duplicates)) {
         return false;
     }
+    (void)json_field_u64(body, "erased", &erased);
     struct json_iter it =
         json_iter_array(json_member(body, SLICE("errors"), &errors) ? errors : SLICE("[]"));
     for (; json_next_element(&it, &item); invalid++) {
@@ -94,7 +95,8 @@ static bool count_response(struct import *im, const struct batch *b)
     }
     im->totals->imported += accepted;
     im->totals->duplicates += duplicates;
-    return accepted + duplicates + invalid == b->size;
+    im->totals->erased += erased;
+    return accepted + duplicates + erased + invalid == b->size;
 }
 
 /* A full queue is waited for without a time limit. False: give up. */
@@ -184,10 +186,18 @@ static bool rotate(struct import *im)
     return complete(im, &im->batch[im->filling]);
 }
 
+bool import_would_send(const struct import *im, struct slice text)
+{
+    const struct batch *b = &im->batch[im->filling];
+
+    return b->count + 1 >= BATCH_LINES || b->text.len + text.len + 1 >= BATCH_BYTES;
+}
+
 bool import_add(struct import *im, const char *file, uint64_t number, struct slice text)
 {
     struct batch *b = &im->batch[im->filling];
     size_t start = b->text.len, name = b->count > 0 ? b->line[b->count - 1].file : 0;
+    bool sends = import_would_send(im, text);
 
     if (b->count == 0 || strcmp(b->files.ptr + name, file) != 0) {
         name = b->files.len;
@@ -200,7 +210,7 @@ bool import_add(struct import *im, const char *file, uint64_t number, struct sli
         return false;
     }
     b->line[b->count++] = (struct line){name, number, start, b->text.len};
-    return (b->count < BATCH_LINES && b->text.len < BATCH_BYTES) || rotate(im);
+    return !sends || rotate(im);
 }
 
 bool import_finish(struct import *im)

@@ -13,7 +13,7 @@
 struct import;
 
 struct import_totals {
-    uint64_t imported, duplicates, invalid;
+    uint64_t imported, duplicates, invalid, erased;
     struct import_messages messages;
 };
 
@@ -27,6 +27,8 @@ void import_close(struct import *im);
 /* These block while the server's queue is full, and return false if the import cannot continue.
  * `text` has no line feed. */
 bool import_add(struct import *im, const char *file, uint64_t number, struct slice text);
+/* Whether import_add would send this line and those before it, instead of holding them. */
+bool import_would_send(const struct import *im, struct slice text);
 /* Waits until every line is acknowledged or reported. */
 bool import_finish(struct import *im);
 /* Drops the lines that are not sent yet, and waits for the others, so that the totals are right. */

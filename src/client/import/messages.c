@@ -2,6 +2,7 @@
 #include "client/import/messages.h"
 
 #include <inttypes.h>
+#include <stdarg.h>
 #include <stdio.h>
 
 #include "term/output.h"
@@ -47,13 +48,33 @@ static void add(struct import_messages *m, const char *prefix, const char *file,
 void import_messages_invalid(struct import_messages *m, const char *file, uint64_t line,
                              const char *reason)
 {
-    add(m, "", file, line, reason);
+    if (!m->is_silent) {
+        add(m, "", file, line, reason);
+    }
 }
 
 void import_messages_warn(struct import_messages *m, const char *file, uint64_t line,
                           const char *text)
 {
     add(m, "warning: ", file, line, text);
+}
+
+void import_messages_doubt(struct import_messages *m, const char *file, uint64_t line,
+                           const char *fmt, ...)
+{
+    const char *prefix = m->is_confirmed ? "warning: " : "";
+    char text[768];
+    va_list ap;
+
+    va_start(ap, fmt);
+    (void)vsnprintf(text, sizeof text, fmt, ap);
+    va_end(ap);
+    m->doubts += !m->is_confirmed;
+    if (file != NULL) {
+        add(m, prefix, file, line, text);
+    } else {
+        output_error(IMPORT_VERB, "%s%s", prefix, text);
+    }
 }
 
 void import_messages_end(const struct import_messages *m)

@@ -76,6 +76,7 @@ static void put_uuid(struct import_line *out, struct slice event, const struct s
     buf_put_i64(&out->scratch, time_us / 1000000);
     if (p[INSERT_ID].len == 0) {
         out->lacks_id = true;
+        out->counts_copies = true;
         buf_put_slice(&out->scratch, properties);
     }
     import_put_uuid(out, "mixpanel");

@@ -117,31 +117,38 @@ void import_paths_read(struct import_files *run, const char *path)
         (void)snprintf(trimmed, sizeof trimmed, "%.*s",
                        (int)len - (len > 1 && path[len - 1] == '/'), path);
         read_folder(run, trimmed, &top);
-        if (run->files + run->unreadable == before && !run->checking) {
+        if (run->files + run->unreadable == before && !run->is_check) {
             output_error(IMPORT_VERB, "the folder %s has no files", path);
             run->unreadable++;
         }
     }
 }
 
-bool import_paths_have_id(const struct import_files *run, const char *const *paths, size_t count)
+bool import_paths_is_pipe(const char *path)
 {
-    struct import_files check = *run;
     struct os_stat st;
 
-    check.checking = true;
-    for (size_t i = 0; i < count && !check.stopped; i++) {
-        /* A pipe can be read only once. Alone it is safe, because no row without an ID is sent. */
-        bool is_pipe = strcmp(paths[i], "-") == 0 ||
-                       (os_stat(paths[i], &st) == 0 && !S_ISREG(st.mode) && !S_ISDIR(st.mode));
+    return strcmp(path, "-") == 0 ||
+           (os_stat(path, &st) == 0 && !S_ISREG(st.mode) && !S_ISDIR(st.mode));
+}
 
-        if (!is_pipe) {
+void import_paths_check(struct import_files *run, const char *const *paths, size_t count,
+                        bool inspects)
+{
+    struct import_files check = *run;
+
+    check.is_check = true;
+    check.inspects = inspects;
+    for (size_t i = 0; i < count && !check.stopped; i++) {
+        if (!import_paths_is_pipe(paths[i])) {
             import_paths_read(&check, paths[i]);
-        } else if (count > 1) {
+        } else if (run->options->id != NULL && count > 1) {
+            /* Alone it is safe, because no row without an ID is sent. */
             output_error(IMPORT_VERB,
                          "with --id, a pipe must be the only input; import it separately");
-            return false;
+            check.stopped = check.lacks_column = true;
         }
     }
-    return !check.stopped;
+    run->stopped = check.stopped;
+    run->lacks_column = check.lacks_column;
 }

@@ -6,8 +6,12 @@
 
 /* `path` is a file, a ZIP archive, a folder with files at any depth, or - for standard input. */
 void import_paths_read(struct import_files *run, const char *path);
-/* Reads each file up to the column that --id names, and sends nothing. If a file lacks it, that is
- * reported and the result is false. */
-bool import_paths_have_id(const struct import_files *run, const char *const *paths, size_t count);
+/* True for an input that can be read only once. */
+bool import_paths_is_pipe(const char *path);
+/* The pass before the import. It reads all inputs but pipes: whole if `inspects`, else up to the
+ * column that --id names. It sets run->stopped and run->lacks_column if the import must not
+ * begin. */
+void import_paths_check(struct import_files *run, const char *const *paths, size_t count,
+                        bool inspects);
 
 #endif

@@ -1,21 +1,21 @@
-/* Each request is made once, with a short timeout, so that a warning cannot hold up an import. */
+/* A key with only events:write may import, and so may a server that cannot run queries. */
 #include "client/import/project.h"
 
 #include <stdio.h>
 
-#include "client/client_internal.h"
 #include "events/ingest/times.h"
 #include "json/field.h"
 
-#define TIMEOUT_S 10
+#define BRIEF_S 10
 
 /* An event that is dated over a day before its arrival counts only if there is no other, because
  * one wrong clock would move the time back by years. Such a Segment call never counts: it was
  * imported under the name of its write key. */
-#define FIRST_LIVE_EVENT                                           \
-    "WITH timestamp < received_at - INTERVAL 1 DAY AS late"        \
-    " SELECT toString(min(timestamp), 'UTC') AS first FROM events" \
-    " WHERE source != 'import' AND source != {source:String}"      \
+#define FIRST_LIVE_EVENT                                                 \
+    "WITH timestamp < received_at - INTERVAL 1 DAY AS late"              \
+    " SELECT toString(min(timestamp), 'UTC') AS first,"                  \
+    " if(late, toString(max(timestamp), 'UTC'), '') AS last FROM events" \
+    " WHERE source != 'import' AND source != {source:String}"            \
     " AND (NOT late OR type IN ('capture', 'native')) GROUP BY late ORDER BY late LIMIT 1"
 
 struct reader {
@@ -28,6 +28,12 @@ struct reader {
     bool unreachable;
 };
 
+static bool lacks_means(const struct client_answer *response)
+{
+    return response->status == 401 || response->status == 403 || response->status == 404 ||
+           client_answer_is(response, 503, "engine_unavailable");
+}
+
 /* Returns the response, or an empty object. request.path is relative to the project's. */
 static struct slice fetch(struct reader *r, const char *topic, struct client_request request)
 {
@@ -35,6 +41,7 @@ static struct slice fetch(struct reader *r, const char *topic, struct client_req
 
     (void)snprintf(path, sizeof path, "%s%s", r->path, request.path);
     request.path = path;
+    request.repeatable = true;
     client_answer_free(&r->response);
     r->unreachable = r->unreachable || client_do(r->client, &request, &r->response, &r->error) != 0;
     if (!r->unreachable && r->response.status == 200 && r->response.body.len > 0) {
@@ -44,6 +51,7 @@ static struct slice fetch(struct reader *r, const char *topic, struct client_req
         r->error.code = client_refusal(r->client, &r->response, &r->error);
     }
     if (topic != NULL) {
+        r->out->failed |= r->unreachable || !lacks_means(&r->response);
         buf_printf(&r->topics, "%s%s", r->topics.len > 0 ? ", " : "", topic);
     }
     return SLICE("{}");
@@ -77,33 +85,18 @@ static void add_pipeline(struct import_project *p, struct slice row)
     buf_put(&p->webhooks, &hook, sizeof hook);
 }
 
-/* The list starts with the oldest. */
-static void add_erasure(struct import_project *p, struct slice row)
-{
-    (void)times_parse(json_raw_or_empty(row, "requested_at"), &p->last_erasure_us);
-}
-
-struct list {
-    const char *topic, *path, *rows, *after, *next;
-    void (*add)(struct import_project *, struct slice row);
-};
-static const struct list webhooks = {"webhooks", "/pipelines", "pipelines",
-                                     "after",    "next_after", add_pipeline};
-static const struct list erasures = {"erased users",     "/user-erasures",        "erasures",
-                                     "after_erasure_id", "next_after_erasure_id", add_erasure};
-
-static void read_list(struct reader *r, const struct list *list)
+static void read_webhooks(struct reader *r)
 {
     char after[32] = "0", query[96];
     struct slice page, row;
 
     do {
-        (void)snprintf(query, sizeof query, "limit=1000&%s=%s", list->after, after);
-        page = fetch(r, list->topic, (struct client_request){.path = list->path, .query = query});
-        for (struct json_iter it = elements(page, list->rows); json_next_element(&it, &row);) {
-            list->add(r->out, row);
+        (void)snprintf(query, sizeof query, "limit=1000&after=%s", after);
+        page = fetch(r, "webhooks", (struct client_request){.path = "/pipelines", .query = query});
+        for (struct json_iter it = elements(page, "pipelines"); json_next_element(&it, &row);) {
+            add_pipeline(r->out, row);
         }
-    } while (json_member_text(page, slice_cstr(list->next), after, sizeof after));
+    } while (json_member_text(page, SLICE("next_after"), after, sizeof after));
 }
 
 static void read_first_live_event(struct reader *r, const char *source)
@@ -120,23 +113,26 @@ static void read_first_live_event(struct reader *r, const char *source)
     struct json_iter it = elements(fetch(r, "live events", query), "data");
     if (json_next_element(&it, &row)) {
         (void)times_parse(json_raw_or_empty(row, "first"), &r->out->first_live_us);
+        if (!times_parse(json_raw_or_empty(row, "last"), &r->out->last_live_us)) {
+            r->out->last_live_us = INT64_MAX;
+        }
     }
     buf_free(&body);
 }
 
-void import_project_read(const struct client *client, const char *path, const char *source,
-                         struct import_project *out)
+void import_project_read(struct client_target target, const char *path, const char *source,
+                         bool only_warns, struct import_project *out)
 {
     struct reader r = {.path = path, .out = out};
 
-    r.unreachable = client_copy(&r.client, client, &r.error) != 0;
-    if (!r.unreachable && r.client->timeout_s > TIMEOUT_S) {
-        r.client->timeout_s = TIMEOUT_S;
+    if (only_warns) {
+        target.retry_s = 0;
+        target.timeout_s = target.timeout_s < BRIEF_S ? target.timeout_s : BRIEF_S;
     }
+    r.unreachable = client_open(&r.client, &target, &r.error) != 0;
     (void)json_member_text(fetch(&r, NULL, (struct client_request){.path = ""}), SLICE("timezone"),
                            out->timezone, sizeof out->timezone);
-    read_list(&r, &webhooks);
-    read_list(&r, &erasures);
+    read_webhooks(&r);
     read_first_live_event(&r, source);
     if (r.topics.len > 0) {
         (void)snprintf(out->unchecked, sizeof out->unchecked, "%.*s (%.300s)", (int)r.topics.len,

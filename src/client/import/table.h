@@ -24,10 +24,11 @@ struct import_table {
     /* NULL if the format's rows are left out. */
     const char *(*convert)(struct import_table *, const struct import_row *, struct import_line *);
     size_t count, time_index;
-    int64_t time_us; /* of the row that is being converted */
+    int64_t time_us;      /* of the row that is being converted */
+    bool is_posthogs_own; /* it has columns that only PostHog writes, so its times are UTC */
     bool is_posthog, warned_of_zeros, warned_of_numbers;
     struct buf names, paths, escaped;
-    char message[300];
+    char message[300], guess[300];
     struct import_column column[IMPORT_COLUMNS_MAX];
     const struct import_column *filled[IMPORT_COLUMNS_MAX]; /* scratch for import_columns */
 };

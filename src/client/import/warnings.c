@@ -1,4 +1,4 @@
-/* Warnings about the project are printed once, and those about a file once for each file. */
+/* Each cause is printed once for each file. */
 #include "client/import/warnings.h"
 
 #include <inttypes.h>
@@ -7,8 +7,10 @@
 
 #include "base/hash.h"
 #include "base/text.h"
-#include "base/timefmt.h"
 #include "client/import/cell.h"
+#include "client/import/preview.h"
+#include "events/ingest/identity.h"
+#include "events/ingest/internal.h"
 #include "term/output.h"
 
 #define HOUR_S          3600
@@ -16,14 +18,6 @@
 #define OFFSET_S_MAX    (INT64_C(26) * HOUR_S) /* between two zones */
 #define DELAY_S_MAX     120                    /* from an event to its processing, as a rule */
 #define SHIFT_ROWS_STEP 100
-#define RECENT_ROWS     65536
-
-struct import_recent_row {
-    struct uuid uuid;
-    uint64_t line;
-    size_t name_offset; /* in file_names */
-    uint32_t checksum;
-};
 
 __attribute__((format(printf, 2, 3))) static void warn(struct import_warnings *w, const char *fmt,
                                                        ...)
@@ -37,7 +31,7 @@ __attribute__((format(printf, 2, 3))) static void warn(struct import_warnings *w
     import_messages_warn(w->messages, w->file.name, w->file.line, text);
 }
 
-/* ---- the file ---- */
+/* ---- IDs ---- */
 
 static void check_fraction(struct import_warnings *w, struct slice id)
 {
@@ -53,85 +47,126 @@ static void check_fraction(struct import_warnings *w, struct slice id)
     }
 }
 
-/* A column that is not unique, such as the order number of line items, would lose rows as
- * duplicates. A row replaces the one in its slot, so memory is bounded, and a distant pair can be
- * missed. */
-static void check_shared_id(struct import_warnings *w, const struct import_event *event)
+/* The server rejects an invalid row, so nothing about it is guessed. */
+static bool is_valid(const struct import_warnings *w, const struct import_event *event)
+{
+    struct uuid uuid;
+
+    return !import_preview_uuid(w->options->project, w->options->source, event->text, &uuid) ||
+           !uuid_is_zero(&uuid);
+}
+
+/* Returns the first row that had the event's identity: its own, if `repeats` is 0. */
+static struct import_sighting remember(struct import_warnings *w, const struct import_event *event,
+                                       uint32_t checksum)
 {
     struct import_file_warnings *f = &w->file;
+    struct uuid identity = event->uuid;
+    struct err e = {0};
 
-    if (w->recent == NULL) {
-        w->recent = calloc(RECENT_ROWS, sizeof *w->recent);
-    }
     if (!f->is_named) {
         f->is_named = true;
         f->name_offset = w->file_names.len;
         buf_put(&w->file_names, f->name, strlen(f->name) + 1);
     }
-    if (w->recent == NULL || w->file_names.failed || uuid_is_zero(&event->new_uuid)) {
-        return;
+    if (!event->has_uuid) { /* the server hashes the text too */
+        identity_derive(SLICE(""), SLICE(""), capture_trim(event->text), &identity);
     }
-    struct import_recent_row row = {event->new_uuid, f->line, f->name_offset,
-                                    crc32c(0, event->text.ptr, event->text.len)};
-    struct import_recent_row *slot =
-        &w->recent[crc32c(0, &row.uuid, sizeof row.uuid) % RECENT_ROWS];
-
-    if (!f->warned_of_shared_id && uuid_cmp(&slot->uuid, &row.uuid) == 0 &&
-        slot->checksum != row.checksum) {
-        struct slice id = text_shorten(event->id, 100);
-        char of_file[320] = "";
-
-        if (slot->name_offset != row.name_offset) {
-            struct slice name =
-                text_shorten(slice_cstr(w->file_names.ptr + slot->name_offset), 300);
-
-            (void)snprintf(of_file, sizeof of_file, " of \"%.*s\"", (int)name.len, name.ptr);
-        }
-        f->warned_of_shared_id = true;
-        warn(w,
-             "this row differs from line %" PRIu64
-             "%s, but has the same event name and ID \"%.*s\", "
-             "so only one is kept; if they are separate events, pass a unique column as --id",
-             slot->line, of_file, (int)id.len, id.ptr);
+    struct import_sighting row = {(int64_t)f->name_offset, (int64_t)f->line, checksum, 0};
+    int r = w->file_names.failed ? err_set(&e, ERR_NO_MEMORY, "out of memory")
+                                 : import_repeats_add(&w->seen, &identity, &row, &e);
+    if (r != 0) {
+        w->cannot_compare = true;
+        import_messages_doubt(w->messages, NULL, 0, "%s", e.text);
     }
-    *slot = row;
+    return row;
 }
 
-static void check_ids(struct import_warnings *w, const struct import_event *event)
+/* Only one row of each identity is kept. That loses one of two equal purchases without IDs, and the
+ * items of an order whose number is the ID. Equal rows with an ID are the same event. */
+static void check_repeat(struct import_warnings *w, const struct import_event *event, bool has_id)
 {
-    if (!event->has_id && w->options->id == NULL && !w->file.warned_of_ids) {
-        w->file.warned_of_ids = true;
-        warn(w,
-             "rows have no ID, so equal rows count once, and a row that differs in another export "
-             "counts twice; name a column with an ID for each event in --id COLUMN, unless these "
-             "rows are already imported, because they would be stored again");
+    struct import_file_warnings *f = &w->file;
+    uint32_t checksum = has_id ? crc32c(0, event->text.ptr, event->text.len) : 0;
+    struct import_sighting first = remember(w, event, checksum);
+    char of_file[320] = "";
+
+    if (first.repeats == 0 || (has_id && first.checksum == checksum) || f->warned_of_repeat ||
+        !is_valid(w, event)) {
+        return;
     }
-    if (w->options->id != NULL) {
-        check_shared_id(w, event);
+    f->warned_of_repeat = true;
+    if ((size_t)first.file != f->name_offset) {
+        struct slice name = text_shorten(slice_cstr(w->file_names.ptr + first.file), 300);
+
+        (void)snprintf(of_file, sizeof of_file, " of \"%.*s\"", (int)name.len, name.ptr);
+    }
+    if (!has_id) {
+        import_messages_doubt(w->messages, f->name, f->line,
+                              "this row equals line %" PRId64 "%s and has no ID, so only one is "
+                              "kept; if they are separate events, pass a unique column as --id",
+                              first.line, of_file);
+        return;
+    }
+    bool is_option = w->options->id != NULL;
+    struct slice id = is_option ? text_shorten(event->id, 100) : SLICE("");
+    import_messages_doubt(w->messages, f->name, f->line,
+                          "this row differs from line %" PRId64
+                          "%s, but has the same %s%.*s%s, so only one is kept; "
+                          "if they are separate events, pass a unique column as --id",
+                          first.line, of_file, is_option ? "event name and ID \"" : "uuid",
+                          (int)id.len, id.ptr, is_option ? "\"" : "");
+}
+
+static void check_ids(struct import_warnings *w, const struct import_line *converted,
+                      const struct import_event *event)
+{
+    bool lacks_id = !event->has_id && w->options->id == NULL && !converted->counts_copies;
+
+    if (lacks_id && !w->file.warned_of_ids) {
+        w->file.warned_of_ids = true;
+        warn(w, "rows have no ID, so a row that differs in another export counts twice; name a "
+                "column with an ID for each event in --id COLUMN, unless these rows are already "
+                "imported, because they would be stored again");
+    }
+    bool is_chosen = w->options->id != NULL || converted->has_own_id;
+    if ((is_chosen || (lacks_id && !event->is_stamped)) && !w->cannot_compare) {
+        check_repeat(w, event, !lacks_id);
     }
     check_fraction(w, event->user);
     check_fraction(w, event->id);
 }
+
+/* ---- times ---- */
 
 /* Single rows prove nothing, because a device may have been offline or had a wrong clock. */
 static void report_shift(struct import_warnings *w)
 {
     struct import_file_warnings *f = &w->file;
     long long minutes = (llabs(f->shift_s) + QUARTER_HOUR_S / 2) / QUARTER_HOUR_S * 15;
+    char evidence[200];
 
     if (f->warned_of_times || f->shifted * 2 <= f->processed) {
         return;
     }
     f->warned_of_times = true;
     f->line = f->shifted_line;
-    warn(w,
-         "%s: %" PRIu64 " of the first %" PRIu64 " events are far from the time at which Mixpanel "
-         "processed them, this one %lld:%02lld hours %s; %s",
-         w->options->timezone == NULL ? "the times look local" : "--timezone looks wrong",
-         f->shifted, f->processed, minutes / 60, minutes % 60, f->shift_s > 0 ? "later" : "earlier",
-         w->options->timezone == NULL
-             ? "pass the Mixpanel project's time zone as --timezone ZONE"
-             : "use the Mixpanel project's zone, or none if it exports UTC");
+    (void)snprintf(evidence, sizeof evidence,
+                   "%" PRIu64 " of the first %" PRIu64 " events are far from the time at which "
+                   "Mixpanel processed them, this one %lld:%02lld hours %s",
+                   f->shifted, f->processed, minutes / 60, minutes % 60,
+                   f->shift_s > 0 ? "later" : "earlier");
+    if (w->options->timezone == NULL) {
+        import_messages_doubt(
+            w->messages, f->name, f->line,
+            "the times look local: %s; pass the Mixpanel project's time zone as --timezone ZONE",
+            evidence);
+    } else {
+        warn(w,
+             "--timezone looks wrong: %s; use the Mixpanel project's zone, or none if it "
+             "exports UTC",
+             evidence);
+    }
 }
 
 /* No event happens after it was processed. An earlier one may have been delayed, so it counts only
@@ -154,17 +189,20 @@ static void check_shift(struct import_warnings *w, const struct import_event *ev
 
 static void check_times(struct import_warnings *w, const struct import_event *event)
 {
-    const char *zone = w->project.timezone;
+    const char *zone = w->project_zone;
 
     w->zone_applies |= event->clock != IMPORT_CLOCK_FIXED;
     if (event->processed_us != 0) {
         check_shift(w, event);
     } else if (event->clock == IMPORT_CLOCK_UNKNOWN && w->options->timezone == NULL &&
-               !w->file.warned_of_times) {
+               !w->file.warned_of_times && is_valid(w, event)) {
         w->file.warned_of_times = true;
-        warn(w,
-             "times have no zone, and are read as UTC; if they are local, pass --timezone ZONE%s%s",
-             zone[0] != '\0' ? ". The project's reports use " : "", zone);
+        import_messages_doubt(
+            w->messages, w->file.name, w->file.line,
+            "times have no zone, and are read as UTC; pass their zone as --timezone ZONE, such as "
+            "%s%s",
+            zone[0] != '\0' && strcmp(zone, "UTC") != 0 ? "UTC or the project's " : "",
+            zone[0] != '\0' ? zone : "UTC");
     } else if (event->clock == IMPORT_CLOCK_UMAMI && event->time_us != event->written_us &&
                !w->file.warned_of_times) {
         w->file.warned_of_times = true;
@@ -173,95 +211,25 @@ static void check_times(struct import_warnings *w, const struct import_event *ev
     }
 }
 
-/* ---- the project ---- */
-
-static void check_period(struct import_warnings *w, const struct import_event *event)
-{
-    const struct import_project *p = &w->project;
-    int64_t time_us = event->time_us;
-    /* Such a row is deduplicated. It also keeps its source, so the files of the same export that
-     * were imported earlier look like live events, and --before would leave out all the others. */
-    bool keeps_identity =
-        event->is_own_export && w->options->id == NULL && w->options->attempt == NULL;
-    char when[TIMEFMT_US_LEN + 1];
-
-    /* Exports often cut times to whole seconds, so the limit is cut too. */
-    if (!w->warned_of_overlap && !keeps_identity && p->first_live_us != 0 &&
-        time_us / 1000000 >= p->first_live_us / 1000000) {
-        w->warned_of_overlap = true;
-        timefmt_us(when, p->first_live_us);
-        warn(w,
-             "the import overlaps the project's live events, or an earlier import with another "
-             "source; what both recorded counts twice unless it has the same ID. %s record "
-             "the same activity, pass --before %.19sZ",
-             w->options->before != NULL
-                 ? "Test events from before you went live also cause this warning; in that case, "
-                   "keep your --before. Otherwise, if both"
-                 : "If they",
-             when);
-    }
-    if (!w->warned_of_erasure && p->last_erasure_us != 0 && time_us < p->last_erasure_us) {
-        w->warned_of_erasure = true;
-        timefmt_us(when, p->last_erasure_us);
-        output_error(
-            IMPORT_VERB,
-            "warning: users were erased from this project, last on %.10s, and the import has older "
-            "events; any of theirs that are new to the project are stored with all their values. "
-            "Remove "
-            "their rows first, or repeat `tallyman person erase` afterwards",
-            when);
-    }
-}
-
-static bool sends(const struct import_webhook *hook, struct slice name)
-{
-    struct slice rest = buf_slice(&hook->names);
-    bool found = rest.len == 0;
-
-    while (!found && rest.len > 0) {
-        found = slice_eq(text_take_until(&rest, '\0'), name);
-    }
-    return found;
-}
-
-static void check_webhooks(struct import_warnings *w, struct slice escaped_name)
-{
-    struct import_webhook *hooks = (void *)w->project.webhooks.ptr;
-    size_t count = w->project.webhooks.len / sizeof *hooks;
-
-    buf_clear(&w->name);
-    if (count > 0 && escaped_name.len > 0) {
-        json_unescape(escaped_name, &w->name);
-    }
-    for (size_t i = 0; i < count; i++) {
-        if (!hooks[i].warned && sends(&hooks[i], buf_slice(&w->name))) {
-            hooks[i].warned = true;
-            output_error(
-                IMPORT_VERB,
-                "warning: the webhook %s will send imported events, even after a pause, and live "
-                "events wait behind them; to avoid that, use `tallyman pipeline delete`, and "
-                "create it again after the import",
-                hooks[i].label);
-        }
-    }
-}
+/* ---- all checks ---- */
 
 void import_warnings_add(struct import_warnings *w, const char *file, uint64_t line,
-                         const struct import_event *event)
+                         const struct import_line *converted, const struct import_event *event)
 {
     if (!w->has_events && w->options->attempt != NULL) {
         output_error(IMPORT_VERB,
-                     "warning: --attempt gives the events new IDs, so those of erased users and "
-                     "other deleted events return, and any that the project still has under other "
-                     "IDs count twice");
+                     "warning: --attempt gives the events new IDs, so deleted events return, and "
+                     "any that the project still has under other IDs count twice");
     }
     w->has_events = true;
     w->file.name = file;
     w->file.line = line;
-    check_period(w, event);
-    check_webhooks(w, event->name);
-    check_ids(w, event);
+    check_ids(w, converted, event);
     check_times(w, event);
+    if (converted->guess != NULL && !w->file.warned_of_guess && is_valid(w, event)) {
+        w->file.warned_of_guess = true;
+        import_messages_doubt(w->messages, file, line, "%s", converted->guess);
+    }
 }
 
 void import_warnings_end_file(struct import_warnings *w)
@@ -276,8 +244,6 @@ void import_warnings_end(struct import_warnings *w)
         output_error(IMPORT_VERB, "warning: --timezone changed no event's time, because each has a "
                                   "zone, is a Unix time, or is in UTC by its format");
     }
-    import_project_free(&w->project);
-    buf_free(&w->name);
     buf_free(&w->file_names);
-    free(w->recent);
+    import_repeats_close(&w->seen);
 }

@@ -15,7 +15,7 @@ echo "w,s9,v9,018d5f3a-0000-7000-8000-000000000099,shop.example,,,,,,/,,,,,1,,$(
 """
 EACH_VISITOR_COUNTS_ONCE = """```sh
 tallyman query --project mysite --format csv 'SELECT count(), uniqExact(distinct_id) FROM events'
-tallyman import mysite export/ --dry-run
+tallyman import mysite export/ --dry-run || [ $? = 2 ]
 ```
 ```text output
 6,3

@@ -51,8 +51,8 @@ def test_each_attempt_has_its_own_repeatable_ids(client):
              [segment(at), "--source", "web"], [segment(at), "--source", "app"]]
     for case in cases:
         for attempt in ([], ["--attempt", "2"], ["--attempt", "zweiter Versuch ü"]):
-            totals, messages = load(client, *case, *attempt)
-            assert totals == (1, 0, 0) and ("erased users" in messages) == bool(attempt) and "Undo" not in messages
+            totals, messages = load(client, *case, *attempt, "--yes")
+            assert totals == (1, 0, 0) and ("deleted events return" in messages) == bool(attempt) and "Undo" not in messages
         totals, messages = load(client, *case, "--attempt", "2", "--timezone", "Asia/Seoul")
         assert totals == (0, 1, 0) and "Undo an import" in messages
     assert load(client, line(distinct_id="") + "{]\n", "--attempt", "2", check=4)[0] == (0, 0, 2)
@@ -76,7 +76,7 @@ def test_an_attempt_overlaps_the_live_events_that_would_have_been_its_duplicates
     later = rfc3339(time.time() + 5)
     for case in ([own_export(later)], [segment(later), "--source", "web"]):
         assert "overlaps" not in dry_run(client, *case)
-        assert "overlaps" in dry_run(client, *case, "--attempt", "2")
+        assert "overlaps" in dry_run(client, *case, "--attempt", "2", check=2)
 
 
 def test_an_umami_row_without_a_name_names_its_column(client):
@@ -85,10 +85,10 @@ def test_an_umami_row_without_a_name_names_its_column(client):
 
 
 @pytest.mark.parametrize("flags, answers, imported", [
-    ([], [b"\n", b"No\n"], 1000), ([], [b"y\n"], 1003), (["--yes"], [], 1003), (["--dry-run"], [], 0),
-    pytest.param([], [b"\x04\x04\x04No\n"], 1000, id="end of input"),
-    pytest.param([], [b""], 1003, marks=pytest.mark.slow, id="unanswered")])
-def test_a_terminal_is_asked_before_the_first_overlapping_row(client, workdir, flags, answers, imported):
+    ([], [b"\n", b"No\n"], 0), ([], [b"y\n"], 1003), (["--yes"], [], 1003), (["--dry-run"], [], 0),
+    pytest.param([], [b"\x04"], 0, id="end of input"),
+    pytest.param([], [b""], 0, marks=pytest.mark.slow, id="unanswered")])
+def test_a_terminal_is_asked_before_anything_is_stored(client, workdir, flags, answers, imported):
     client.send(event("live", at=time.time() - 60))
     client.settle()
     (workdir / "rows").write_text("".join(map(line, range(1001))) + "".join(
@@ -107,10 +107,8 @@ def test_a_terminal_is_asked_before_the_first_overlapping_row(client, workdir, f
         os.close(keyboard)
         totals = json.loads(process.communicate(timeout=HANG_SECONDS)[0])
     assert b"rows:1002: the import overlaps" in screen and screen.count(b"yes or no") == len(answers)
-    typed = b"".join(answers)
-    assert screen.count(b"type no to cancel") == int(b"\x04" in typed)
-    assert (totals.get("imported", 0), process.returncode) == (imported, int(b"No\n" in typed))
-    assert (b"again with the --before" in screen) == (b"No\n" in typed) and b"no duplicates" not in screen
+    assert (totals.get("imported", 0), process.returncode) == (imported, 0 if imported else 2)
+    assert (b"would have to guess" in screen) == (not imported) and b"no duplicates" not in screen
     client.settle()
     assert len(client.view("events")) == imported + 1
 
@@ -127,23 +125,23 @@ def test_a_shell_job_asks_only_if_it_can_read_an_answer(client, workdir, script,
     end_of_file = "\x04"
     os.write(keyboard, ("yes\n" if "rows" in script else rows + 4 * end_of_file).encode())
     # Job control needs a controlling terminal.
-    shell = ["setsid", "--ctty", "--wait", "bash", "-mc", f"{script}; exit $?", "bash"]
+    shell = ["setsid", "--ctty", "--wait", "bash", "-o", "pipefail", "-mc", f"{script}; exit $?", "bash"]
     with open(keyboard, "rb", buffering=0) as output:
         with open(terminal, "rb"):
-            subprocess.run([*shell, BINARY, "import", client.name, "--data", client.server.data], cwd=workdir,
-                           stdin=terminal, stdout=terminal, stderr=terminal, timeout=HANG_SECONDS, check=True)
+            job = subprocess.run([*shell, BINARY, "import", client.name, "--data", client.server.data], cwd=workdir,
+                                 stdin=terminal, stdout=terminal, stderr=terminal, timeout=HANG_SECONDS)
         screen = b""
         with contextlib.suppress(OSError):  # reading fails at the end of the output
             while text := output.read(4096):
                 screen += text
-    assert b"the import overlaps" in screen and b"2 imported, 0 duplicates, 0 invalid" in screen
-    assert (b"yes or no" in screen) == asks
+    assert b"the import overlaps" in screen and b"%d imported, 0 duplicates, 0 invalid" % (2 * asks) in screen
+    assert (b"yes or no" in screen, job.returncode) == (asks, 0 if asks else 2)
 
 
 @pytest.mark.parametrize("engine", [*engines(pytest.mark.slow), pytest.param("shards", marks=pytest.mark.slow)])
 def test_the_statements_of_the_page_remove_one_import_and_nothing_else(engine):
     def orders(name):
-        return HEADER + "".join(f"{name},u{n},2024-01-31,{n},\n" for n in range(20))
+        return HEADER + "".join(f"{name},u{n},2024-01-31T00:00:00Z,{n},\n" for n in range(20))
 
     def counts(project):
         server.settle()
@@ -158,7 +156,7 @@ def test_the_statements_of_the_page_remove_one_import_and_nothing_else(engine):
         load(site, orders("order"))
         load(other, orders("order"))
         site.capture("live", distinct_id="u1", timestamp="2024-01-31T00:00:00Z")
-        load(site, orders("refund"))
+        load(site, orders("refund"), "--yes")
         server.settle()
         wrong = [row for row in site.view("events") if row["event"] in ("order", "refund")]
         site.delete(wrong[0]["uuid"])
@@ -173,14 +171,14 @@ def test_the_statements_of_the_page_remove_one_import_and_nothing_else(engine):
         assert counts(site) == {"earlier": 20, "live": 1} and counts(other) == {"order": 20}
         server.cli("status", check=0)
         assert load(site, orders("order"))[0] == (0, 20, 0)
-        assert load(site, orders("order"), "--attempt", "2")[0] == (20, 0, 0)
+        assert load(site, orders("order"), "--attempt", "2", "--yes")[0] == (20, 0, 0)
         assert counts(site) == {"earlier": 20, "live": 1, "order": 20}
 
 
 def monthly_orders(*months, amount=2):
     """Five orders a month. Only February's have the given amount."""
     return "event,distinct_id,timestamp,order_id,amount\n" + "".join(
-        f"order,u{n},2024-0{month}-1{n},{month}{n},{amount if month == 2 else 2}\n"
+        f"order,u{n},2024-0{month}-1{n}T00:00:00Z,{month}{n},{amount if month == 2 else 2}\n"
         for month in months for n in range(5))
 
 

@@ -28,7 +28,7 @@ def client(server):
 
 
 def erase(client, user):
-    client.cli("erase", user, "--yes")
+    client.cli("erase", user, "--no-physical", "--yes")
 
 
 def senders(client):

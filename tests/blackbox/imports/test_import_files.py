@@ -16,7 +16,8 @@ ROW = "order,007,2024-01-31 12:00:00,Zoë\n"
 def preview(workdir):
     def run(content, check=0, *flags):
         (workdir / "export").write_bytes(content.encode() if isinstance(content, str) else content)
-        result = tallyman("import", "shop", "--dry-run", "--json", "--data", workdir, workdir / "export", *flags)
+        result = tallyman("import", "shop", "--dry-run", "--yes", "--json", "--data", workdir, workdir / "export",
+                          *flags)
         assert result.returncode == check, result.stderr
         return json.loads(result.stdout), result.stderr
     return run

@@ -91,6 +91,13 @@ def test_a_url_is_not_taken_for_a_missing_file(shared):
     assert "download it" in run(shared.server, shared.project(), "s3://exports/events/", check=1)[1]
 
 
+def about_files(messages):
+    """This server cannot run queries, so each import also says that it did not look for live events."""
+    unchecked, *others = messages.splitlines()
+    assert "not checked: live events" in unchecked
+    return others
+
+
 def test_folders_are_read_at_any_depth_without_their_manifests(shared, workdir):
     project, top = shared.project(), workdir / "segment-logs"
     files = {f"{source}/{day}/1706702400.{day}.gz": gzip.compress(json.dumps(
@@ -103,7 +110,7 @@ def test_folders_are_read_at_any_depth_without_their_manifests(shared, workdir):
         (top / name).write_bytes(content)
     (top / "web/loop").symlink_to(top)
     totals, messages = run(shared.server, project, f"{top}/", "--timezone", "UTC", check=4)
-    assert totals == (6, 0, 1) and len(messages.splitlines()) == 1 and f"{top}/bad:1: " in messages
+    assert totals == (6, 0, 1) and len(about_files(messages)) == 1 and f"{top}/bad:1: " in messages
     (workdir / "empty").mkdir()
     assert "has no files" in run(shared.server, project, workdir / "empty", check=1)[1]
     assert "only manifests" in run(shared.server, project, top / "web/manifest.json", check=1)[1]
@@ -120,7 +127,7 @@ def test_any_other_file_is_named_once(shared, workdir):
     for n, content in enumerate(files.values()):
         (workdir / "other" / str(n)).write_bytes(content)
     totals, messages = run(shared.server, shared.project(), workdir / "other", check=1)
-    assert totals == (0, 0, 0) and len(messages.splitlines()) == len(files) + 1
+    assert totals == (0, 0, 0) and len(about_files(messages)) == len(files) + 1
     assert messages.endswith("the import is incomplete\n")  # a retry would not help
-    for hint, message in zip(files, messages.splitlines()):
+    for hint, message in zip(files, about_files(messages)):
         assert hint in message

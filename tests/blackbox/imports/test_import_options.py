@@ -40,7 +40,7 @@ def stored_times(client):
 
 def test_before_leaves_out_later_events_but_not_persons_or_errors(client):
     for early, late in zip(each_format("2024-01-31 23:59:59"), each_format("2024-02-01 00:00:00")):
-        assert load(client, early + late, "--before", "2024-02-01")[0] == (1, 0, 0, 1)
+        assert load(client, early + late, "--before", "2024-02-01", "--timezone", "UTC")[0] == (1, 0, 0, 1)
     assert set(stored_times(client).values()) == {"2024-01-31 23:59:59"}
     person = lines([{"person_id": str(uuid.uuid4()), "distinct_id": "ann", "properties": {"a": 1},
                      "created_at": "2025-01-01"}])
@@ -54,7 +54,7 @@ def test_timezone_moves_local_times_and_keeps_each_uuid(client):
     for text in each_format("2024-01-31 12:00:00") + fixed:
         totals, messages = load(client, text, "--timezone", "Asia/Seoul")
         assert totals == (1, 0, 0) and ("changed no" in messages) == (text in fixed or "amplitude" in text)
-        assert load(client, text)[0] == (0, 1, 0)
+        assert load(client, text, "--timezone", "UTC")[0] == (0, 1, 0)
     assert stored_times(client) == {
         **dict.fromkeys("csv mixpanel umami json posthog segment bare".split(), "2024-01-31 03:00:00"),
         **dict.fromkeys("amplitude zoned unix".split(), "2024-01-31 12:00:00")}
@@ -80,20 +80,20 @@ def test_id_identifies_an_event_together_with_its_name(client):
     rows = "order,ann,2024-01-31,1001,paid\norder,ann,2024-01-31,ü-2,paid\nrefund,ann,2024-01-31,1001,paid\n"
     assert load(client, HEADER + rows, "--id", "Order ID", "--timezone", "UTC") == ((3, 0, 0), "")
     later = rows.replace("paid", "shipped").replace("01-31", "02-01")
-    assert load(client, HEADER.replace("order_id", "uuid") + later, "--id", "uuid")[0] == (0, 3, 0)
+    assert load(client, HEADER.replace("order_id", "uuid") + later, "--id", "uuid", "--timezone", "UTC")[0] == (0, 3, 0)
     for text in (line("order", properties={"$n": 1001}), line("order", properties='{"$n":"ü-2"}'),
                  line("order", **{"$n": "ü-2"}), lines([mixpanel("order", "ann", n=1001)]),
                  lines([{"type": "track", "event": "order", "userId": "u", "timestamp": NOON, "messageId": "m",
                          "properties": {"$n": 1001}}])):
         assert load(client, text, "--id", "$n")[0] == (0, 1, 0)
     numbered = "," + HEADER + "".join(f"{n},order,ann,2024-01-31,,\n" for n in (0, 1, "", "1.2E+17", "NaN"))
-    totals, messages = load(client, numbered, "--id", "", check=4)
+    totals, messages = load(client, numbered, "--id", "", "--timezone", "UTC", check=4)
     assert totals == (2, 0, 3) and "input:4: the row has no value for --id" in messages and "rounded" in messages
 
 
-def test_different_rows_that_share_an_id_get_a_warning(client, workdir):
+def test_with_yes_different_rows_that_share_an_id_get_a_warning(client, workdir):
     client.settle()  # a dry run does not wait long for an engine that is starting
-    flags = ("--id", "order_id", "--timezone", "UTC")
+    flags = ("--id", "order_id", "--timezone", "UTC", "--yes")
     hat, scarf, sock = (f"item,ann,2024-01-31,7,{name}\n" for name in ("hat", "scarf", "sock"))
     text = HEADER + hat + "item,bob,2024-01-31,8,hat\n" + scarf + sock
     warning = dry_run(client, text, *flags)
@@ -141,12 +141,13 @@ def test_the_overlap_warning_gives_the_time_for_before(client):
     assert dry_run(client, text) == ""
     client.send(event("live", at=now - 599.5), event("wrong clock", at=NOON))
     client.settle()
-    warning = dry_run(client, text)
+    warning = dry_run(client, text, "--yes")
     [limit] = re.findall(r"input:2: .* --before (\S+)", warning)
     assert limit == rfc3339(now - 600)[:19] + "Z"
     assert load(client, text, "--before", limit) == ((1, 0, 0, 2), "")
-    assert "Test events" not in warning and "keep your --before" in dry_run(client, text, "--before", rfc3339(now))
-    assert load(client, text)[1] == warning
+    assert "Test events" not in warning
+    assert "keep your --before" in dry_run(client, text, "--before", rfc3339(now), check=2)
+    assert load(client, text, "--yes")[1] == warning
 
 
 def test_an_export_of_tallyman_does_not_overlap_its_own_earlier_files(client):
@@ -163,28 +164,21 @@ def test_webhooks_that_will_fire_are_named_if_the_key_may_list_them(client):
         client.call("create-pipeline", "pipelines", 201, {
             "kind": "webhook", "name": name, "names": names, "url": f"http://127.0.0.1:{free_port()}/"})
     text = lines(mixpanel(name, "u") for name in ("e", "Käufe", "refund"))
-    warnings = dry_run(client, text)
-    assert re.findall(r"webhook pl_\w+ \((\w+)\)", warnings) == ["all", "crm"]
+    warnings = dry_run(client, text, "--yes")
+    assert re.findall(r"webhook pl_\w+ \((\w+)\)", warnings) == ["crm", "all"]
     env = {**os.environ, "TALLYMAN_TOKEN": client.key("events:write")}
     for url in (client.server.url, f"http://127.0.0.1:{free_port()}"):
         result = tallyman("import", client.name, "--url", url, "--dry-run", "-", input=text, env=env)
         assert result.returncode == 0 and "warning" not in result.stderr and "not checked: webhooks" in result.stderr
-    assert load(client, text) == ((3, 0, 0), warnings)
+    assert load(client, text, "--yes") == ((3, 0, 0), warnings)
 
 
-def test_events_from_before_an_erasure_get_a_warning(client):
-    client.send(event("ann"))
-    client.cli("erase", "ann", "--no-physical", "--yes")
-    assert "users were erased" in dry_run(client, line(distinct_id="ann"))
-    assert "erased" not in dry_run(client, line(timestamp=rfc3339(time.time() + 60)))
-
-
-def test_a_file_gets_one_warning_for_missing_ids_and_one_for_missing_zones(client):
+def test_with_yes_a_file_gets_one_warning_for_each_cause(client):
     client.server.cli("project", "set", client.name, "--timezone", "America/New_York", check=0)
     for text in (HEADER + "order,ann,2024-02-01,1,paid\n" * 3, line(timestamp="2024-02-01") * 3):
-        ids, times = dry_run(client, text).splitlines()
+        ids, times, repeat = dry_run(client, text, "--yes").splitlines()
         assert "--id COLUMN, unless these rows are already imported" in ids
         assert "--timezone ZONE" in times and "America/New_York" in times
-        assert load(client, text) == ((1, 2, 0), f"{ids}\n{times}\n")
-    assert "--id COLUMN" in dry_run(client, lines([mixpanel("e", "u", insert_id=None)]))
+        assert "this row equals line" in repeat
+        assert load(client, text, "--yes") == ((1, 2, 0), f"{ids}\n{times}\n{repeat}\n")
     assert dry_run(client, umami("s,,1,,/,").replace("screen", "country").replace("event_name", "hostname")) == ""

@@ -34,8 +34,8 @@ def person_row(user, person, at, deleted=False, **properties):
             "_inserted_at": rfc3339(at), "is_deleted": deleted}
 
 
-def load(client, rows, check=0):
-    return run(client.server, client, "-", input="\n".join(map(json.dumps, rows)), check=check)[0]
+def load(client, rows, check=0, erased=0):
+    return run(client.server, client, "-", input="\n".join(map(json.dumps, rows)), check=check, erased=erased)[0]
 
 
 def found(client, *users):
@@ -131,7 +131,8 @@ def test_live_values_and_erasures_outlast_an_import(server):
     load(client, [*EVENTS, person_row("back", "back", PAST, deleted=True)])
     server.cli("event", "erase", client.name, "--person-id", client.find("bob")["person_id"],
                "--no-physical", "--yes", check=0)
-    assert load(client, [person_row(user, "bob", PAST + 99, name="Bob") for user in ("bob", "bob-2")]) == (0, 2, 0)
+    rows = [person_row(user, "bob", PAST + 99, name="Bob") for user in ("bob", "bob-2")]
+    assert load(client, rows, erased=1) == (0, 1, 0)
     assert found(client, *USERS, "back", "bob-2") == {"ann pc": {"plan": "live", "ref": "blog"}, "back": {"a": 1}}
 
 

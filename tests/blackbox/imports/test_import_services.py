@@ -144,18 +144,15 @@ def test_amplitudes_session_minus_one_joins_a_device_without_a_session(client):
     assert client.profiles() == {"ann pc": {}}
 
 
-def test_erasure_reaches_an_umami_user_but_not_a_later_import(client):
+def test_erasure_reaches_an_umami_user_and_their_known_devices_in_later_imports(client):
     text = umami("s1,,1,,/#/pricing,", "s1,ann,1,,/#/pricing,", "s2,ann,1,,/docs#top,", 's3,,1,,/a"b,')
     load(client, text)
     check_traffic(client, (2, 3, 4), pages={"/#/pricing": 1, "/docs": 1, "/a%22b": 1})
     client.cli("erase", "ann", "--no-physical", "--yes")
-    assert load(client, text) == (0, 4, 0) and senders(client) == ["s3"]
-    load(client, lines(amplitude(user, "s1", user_properties={"plan": "pro"}) for user in ("ann", None)))
-    load(client, umami("s4,ann,1,,/,", "s4,,1,,/,"))
-    assert senders(client) == ["ann", "ann", "s1", "s3", "s4"] and client.profiles() == {}
-    for name in ("ann", "s1", "s4"):
-        client.cli("erase", name, "--no-physical", "--yes")
-    assert senders(client) == ["s3"]
+    assert load(client, text, erased=3) == (0, 1, 0) and senders(client) == ["s3"]
+    load(client, lines(amplitude(user, "s1", user_properties={"plan": "pro"}) for user in ("ann", None)), erased=2)
+    load(client, umami("s4,ann,1,,/,", "s4,,1,,/,"), erased=1)
+    assert senders(client) == ["s3", "s4"] and client.profiles() == {}
 
 
 def test_a_servers_url_becomes_no_page(client):

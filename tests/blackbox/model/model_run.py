@@ -123,10 +123,12 @@ class Run(Mistakes):
         project.request("POST", "/batch", {"api_key": project.token, "batch": [invalid]})
 
     def import_file(self, project, user):
-        events = [self.new_event(project, user, "imported") | {"timestamp": f"2024-0{n}-09T12:00:00Z"} for n in (1, 2)]
+        """The events are of the device, since an earlier erasure of the user's name would leave them out."""
+        events = [self.new_event(project, user, "imported", user.device) | {"timestamp": f"2024-0{n}-09T12:00:00Z"}
+                  for n in (1, 2)]
         path = self.workdir / "import.jsonl"
         path.write_text("".join(json.dumps(event) + "\n" for event in events))
-        self.server.cli("import", "--project", project.name, str(path), check=0)
+        self.server.cli("import", "--project", project.name, str(path), "--yes", check=0)  # It has a webhook.
 
     def append_history(self, project, user):
         key = f"{project.name}-{len(self.history)}"

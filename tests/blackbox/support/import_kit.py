@@ -12,10 +12,10 @@ def line(name="e", **members):
     return json.dumps({"event": str(name), "distinct_id": "d", "timestamp": "2024-01-31T12:00:00Z", **members}) + "\n"
 
 
-def run(server, project, *args, check=0, **kw):
+def run(server, project, *args, check=0, erased=0, **kw):
     """Returns (imported, duplicates, invalid) and the messages."""
     result = server.cli("import", "--project", project.name, "--json", *args, check=check, **kw)
     assert result.stdout, result.stderr
     totals = json.loads(result.stdout)
-    assert totals.pop("complete") == (check != 1)
+    assert (totals.pop("complete"), totals.pop("erased")) == (check not in (1, 2), erased), result.stderr
     return tuple(totals.values()), result.stderr

@@ -8,12 +8,12 @@ from import_services import amplitude, lines, mixpanel, umami
 HEADER = "event,distinct_id,timestamp,order_id,state\n"
 
 
-def load(client, text, *flags, check=0):
-    return run(client.server, client, "-", *flags, input=text, check=check)
+def load(client, text, *flags, **expected):
+    return run(client.server, client, "-", *flags, input=text, **expected)
 
 
-def dry_run(client, text, *flags):
-    return client.server.cli("import", client.name, "--dry-run", "-", *flags, input=text, check=0).stderr
+def dry_run(client, text, *flags, check=0):
+    return client.server.cli("import", client.name, "--dry-run", "-", *flags, input=text, check=check).stderr
 
 
 def each_format(when):

@@ -20,8 +20,8 @@ def lines(records):
     return "".join(json.dumps(record) + "\n" for record in records)
 
 
-def load(client, text, check=0):
-    return run(client.server, client, "-", input=text, check=check)[0]
+def load(client, text, check=0, erased=0):
+    return run(client.server, client, "-", input=text, check=check, erased=erased)[0]
 
 
 def mixpanel(name, user, time=NOON, **properties):

@@ -28,7 +28,8 @@ class Site(site_0_3_0.Site):
         names = sorted(path.name for path in (self.server.data.parent / "imports").iterdir())
         if SANITIZED:
             names.remove("parquet")  # the command loads libchdb, which crashes under a sanitizer
-        return {name: json.loads(self.server.cli("import", name, f"imports/{name}", "--json", check=0).stdout)
+        return {name: json.loads(self.server.cli("import", name, f"imports/{name}", "--timezone", "UTC", "--json",
+                                                 check=0).stdout)
                 for name in names}
 
     def imported(self):

@@ -1,0 +1,38 @@
+/* Finds what an import would do to its project beyond adding history: count twice what live events
+ * have recorded, or send old events to a webhook. Each is reported as a doubt (messages.h).
+ * Only new events have such an effect, so an import that is complete can always be repeated. */
+#ifndef CLIENT_IMPORT_EFFECTS_H
+#define CLIENT_IMPORT_EFFECTS_H
+
+#include "client/import/event.h"
+#include "client/import/import.h"
+#include "client/import/project.h"
+
+/* Set the first five fields and zero the others. Then `project` may be read from the server. */
+struct import_effects {
+    const struct import_options *options;
+    struct import_messages *messages;
+    const struct client *client;   /* as for import_open; NULL without a server */
+    uint64_t retry_s;              /* likewise */
+    struct client_request dry_run; /* the import's request, with dry_run=true */
+    struct import_project project;
+    struct import_effect {
+        bool is_possible;
+        struct import *probe; /* gets the events that would have it; NULL if all count as new */
+        struct import_totals probed;
+    } overlap, webhook;
+    char overlap_file[512]; /* with the line: the first event in the live period */
+    uint64_t overlap_line;
+    bool is_overlap_reported;
+    bool looks_live; /* the overlapping events would count as live once they are stored */
+    struct buf name; /* scratch */
+};
+
+void import_effects_add(struct import_effects *fx, const char *file, uint64_t line,
+                        const struct import_event *event);
+/* Waits for the server, and reports the effects of all events so far. `is_whole` says that they
+ * are the whole import, and that none of them has been sent. */
+void import_effects_settle(struct import_effects *fx, bool is_whole);
+void import_effects_free(struct import_effects *fx);
+
+#endif

@@ -1,0 +1,224 @@
+"""tallyman import stores nothing if it would have to guess, and needs no option otherwise."""
+import gzip
+import json
+import os
+import resource
+import signal
+import time
+import uuid
+
+import pytest
+
+from both_engines import serving
+from capture_kit import rfc3339
+from conftest import free_port, tallyman
+from export_client import server_flags
+from person_client import Persons, event
+from import_files import SAMPLES, archive
+from import_kit import SAMPLES as JSON_SAMPLES, line, run
+from import_options import HEADER, load
+from import_services import NOON, amplitude, lines, mixpanel, umami
+
+AT = "2024-01-31T12:00:00Z"
+LOCAL = "2024-01-31 12:00:00"
+ONE_UUID = "018d5f3a-0000-7000-8000-0000000000aa"
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with serving("embedded", *server_flags(tmp_path_factory.mktemp("key"))) as running:
+        yield running
+
+
+@pytest.fixture
+def client(server):
+    return Persons(server)
+
+
+@pytest.fixture
+def load_file(client, workdir):
+    def from_file(content, *flags, **expected):
+        (workdir / "export").write_bytes(content.encode() if isinstance(content, str) else content)
+        return run(client.server, client, workdir / "export", *flags, **expected)
+    return from_file
+
+
+def orders(count, at=AT):
+    return "".join(f"order,ann,{at},{n},paid\n" for n in range(count))
+
+
+def add_webhook(client, *names):
+    client.call("create-pipeline", "pipelines", 201, {
+        "kind": "webhook", "name": "crm", "names": names, "url": f"http://127.0.0.1:{free_port()}/"})
+
+
+def local_mixpanel(n):
+    record = mixpanel("e", "u", NOON + 9 * 3600, insert_id=n)
+    record["properties"]["mp_processing_time_ms"] = NOON * 1000
+    return record
+
+
+# Each guess follows more than a batch of good rows.
+GUESSES = {
+    "equal rows": (HEADER + orders(1500) + orders(1), [], ":1502: this row equals line 2 and has no ID", 1500),
+    "equal numbers": (HEADER + orders(1500) + f"e,u,{AT},,9.5\ne,u,{AT},,9.50\n", [], "equals line 1502", 1501),
+    "equal lines": ("".join(map(line, [*range(1500), 0])), [], ":1501: this row equals line 1 ", 1500),
+    "shared ID": (HEADER + orders(1500) + f"order,ann,{AT},0,sent\n", ["--id", "order_id"], 'and ID "0"', 1500),
+    "shared uuid": (HEADER.replace("state", "uuid") + orders(1500).replace("paid", "") +
+                    f"a,u,{AT},,{ONE_UUID}\nb,u,{AT},,{ONE_UUID}\n", [], "has the same uuid", 1501),
+    "no zone": (HEADER + orders(1500) + orders(1, "2024-02-01"), [], ":1502: times have no zone", 1501),
+    "no zone in JSON": (line(timestamp=LOCAL, uuid=ONE_UUID), [], "--timezone ZONE", 1),
+    "local Mixpanel": (lines(map(local_mixpanel, range(3))), [], "the times look local", 3),
+    "thousands": ((HEADER + orders(1500) + f"e,u,{AT},,1.234\n").replace(",", "\t"), [], "1.234 is ambiguous", 1501)}
+
+
+@pytest.mark.parametrize("text, flags, cause, rows", GUESSES.values(), ids=GUESSES)
+def test_a_guess_stores_nothing_until_it_is_confirmed(client, load_file, workdir, text, flags, cause, rows):
+    totals, messages = load_file(archive({"a.gz": gzip.compress(text.encode())}), *flags, check=2)
+    assert totals == (0, 0, 0) and cause in messages and "nothing was stored" in messages and "--yes" in messages
+    assert cause in client.server.cli("import", client.name, workdir / "export", "--dry-run", *flags, check=2).stderr
+    totals, messages = load_file(text, *flags, "--yes")
+    assert totals[0] == rows and cause in messages
+
+
+def test_all_causes_are_named_at_once_and_options_settle_them(load_file):
+    text = "n," + HEADER + "".join(f"{n},item,ann,{LOCAL},7,{n}\n" for n in range(2))
+    messages = load_file(text, "--id", "order_id", check=2)[1]
+    assert "--timezone ZONE" in messages and "pass a unique column as --id" in messages
+    for totals in (2, 0, 0), (0, 2, 0):
+        assert load_file(text, "--id", "n", "--timezone", "Asia/Seoul")[0] == totals
+
+
+def test_a_later_file_keeps_the_earlier_ones_out(client, workdir):
+    (workdir / "1.csv").write_text(HEADER + orders(1500))
+    (workdir / "2.csv").write_text(HEADER + orders(1))
+    totals, messages = run(client.server, client, workdir / "1.csv", workdir / "2.csv", check=2)
+    assert totals == (0, 0, 0) and f'2.csv:2: this row equals line 2 of "{workdir}/1.csv"' in messages
+    assert run(client.server, client, workdir / "1.csv", workdir / "2.csv", "--id", "order_id")[0] == (1500, 1, 0)
+
+
+@pytest.mark.slow
+def test_a_repeat_is_found_beyond_the_cache_or_the_check_says_that_it_failed(workdir):
+    (workdir / "rows").write_text(HEADER + orders(1_500_000) + orders(1))
+    command = ["import", "shop", workdir / "rows", "--dry-run", "--data", workdir]
+    result = tallyman(*command, env={**os.environ, "TMPDIR": str(workdir)})
+    assert result.returncode == 2 and ":1500002: this row equals line 2 " in result.stderr
+    result = tallyman(*command, env={**os.environ, "TMPDIR": str(workdir)}, preexec_fn=forbid_large_files)
+    assert result.returncode == 2 and "set TMPDIR" in result.stderr and os.listdir(workdir) == ["rows"]
+
+
+def forbid_large_files():
+    signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (4096, 4096))
+
+
+def test_invalid_rows_need_no_guess(load_file):
+    assert load_file(HEADER + orders(1) + f"order,,{LOCAL},1,paid\n" * 2, check=4)[0] == (1, 0, 2)
+
+
+def test_a_pipe_stops_before_the_batch_with_the_guess(client):
+    assert load(client, HEADER + orders(5) + orders(1), check=2)[0] == (0, 0, 0)
+    text = HEADER + orders(1200) + orders(1, LOCAL).replace("order", "late") + orders(2000, "2024-02-01T00:00:00Z")
+    totals, messages = load(client, text, check=1)
+    assert totals == (1000, 0, 0) and "a pipe cannot be checked ahead" in messages
+    assert load(client, text, "--timezone", "UTC")[0] == (2201, 1000, 0)
+
+
+def twice(record, **changes):
+    return lines([record, {**record, **changes}])
+
+
+POSTHOG = {"uuid": ONE_UUID, "event": "e", "distinct_id": "u", "timestamp": LOCAL, "properties": "{}"}
+EXPORTS = {
+    "PostHog": twice({**POSTHOG, "elements_chain": ""}, _inserted_at=LOCAL),
+    "PostHog CSV": "uuid,event,distinct_id,timestamp,properties,elements_chain\n" + f"{ONE_UUID},e,u,{LOCAL},{{}},\n" * 2,
+    "Segment": twice({"type": "page", "userId": "u", "messageId": "m", "timestamp": LOCAL, "receivedAt": AT},
+                     receivedAt="2024-01-31T12:00:05Z"),
+    "Segment without IDs": twice({"type": "page", "userId": "u", "receivedAt": AT}),
+    "Tallyman": twice({**POSTHOG, "type": "capture", "source": "web", "received_at": LOCAL}),
+    "Mixpanel": lines([mixpanel("e", "u"), mixpanel("e", "u", city="Bonn")]),
+    "Amplitude": twice(amplitude("u", "d", uuid=ONE_UUID), processed_time=LOCAL),
+    "Umami": umami("s,,1,,/,").replace("2024-01-31", LOCAL) * 2}
+
+
+@pytest.mark.parametrize("text", EXPORTS.values(), ids=EXPORTS)
+def test_an_export_needs_no_option_for_its_zone_or_its_repeats(client, load_file, text):
+    assert load_file(text)[0] == (1, 1, 0)
+    assert load_file(("\ufeff" + text.replace("\n", "\r\n")).encode())[0] == (0, 2, 0)
+    client.settle()
+    assert [row["timestamp"][:19].replace("T", " ") for row in client.view("events")] == [LOCAL]
+
+
+def test_the_samples_of_all_services_need_no_option(client):
+    names = ("amplitude.jsonl", "mixpanel.jsonl", "posthog.csv", "umami.csv")
+    assert run(client.server, client, *JSON_SAMPLES, *(SAMPLES / name for name in names))[0][2] == 0
+
+
+def test_mixpanels_equal_rows_without_ids_each_count_as_they_do_there(client, load_file, workdir):
+    click = lines([mixpanel("click", "u", insert_id=None)])
+    assert load_file(click * 2) == ((2, 0, 0), "")
+    (workdir / "longer").write_text(click * 3)
+    assert load_file(click * 2, workdir / "longer")[0] == (1, 4, 0)
+    assert load(client, click * 3, "--yes", "--timezone", "Asia/Seoul")[0] == (0, 3, 0)
+    assert load(client, click * 3, "--attempt", "2")[0] == (3, 0, 0)
+
+
+def test_an_overlap_is_refused_only_for_new_events(client, load_file):
+    old, recent = orders(1500), orders(2, rfc3339(time.time() - 30))
+    client.send(event("live", at=time.time() - 60))
+    client.settle()
+    totals, messages = load_file(HEADER + old + recent, check=2)
+    assert totals == (0, 0, 0) and "export:1502: the import overlaps" in messages
+    limit = messages.split("pass --before ")[1].split()[0]
+    assert load_file(HEADER + old + recent, "--before", limit)[0] == (1500, 0, 0, 2)
+    assert load(client, HEADER + recent, check=2)[0] == (0, 0, 0)
+    assert load_file(HEADER + recent, "--yes")[0] == (2, 0, 0)
+    assert load_file(HEADER + old + recent)[0] == (0, 1502, 0)
+
+
+def test_another_sources_import_overlaps_only_its_own_period(client, load_file):
+    load_file(HEADER + orders(1), "--source", "shop")
+    client.settle()
+    assert load_file(HEADER + orders(1, "2024-02-01T00:00:00Z"))[0] == (1, 0, 0)
+    assert "overlaps" in load_file(HEADER + orders(2), check=2)[1]
+
+
+def test_a_webhook_is_refused_only_for_new_events_that_it_sends(client, load_file):
+    load_file(HEADER + orders(1500))
+    add_webhook(client, "order")
+    assert load_file(HEADER + orders(1500) + f"view,ann,{AT},,\n")[0] == (1, 1500, 0)
+    assert load(client, HEADER + orders(1500))[0] == (0, 1500, 0)
+    for attempt in load_file, lambda *args, **expected: load(client, *args, **expected):
+        totals, messages = attempt(HEADER + orders(1501), check=2)
+        assert totals[0] == 0 and "(crm) will send imported events" in messages and "pipeline delete" in messages
+    assert load_file(HEADER + orders(1501), "--yes")[0] == (1, 1500, 0)
+
+
+@pytest.mark.parametrize("flags", [["--attempt", "2"], ["--id", "message_id"]], ids=["attempt", "id"])
+def test_a_resumed_import_does_not_overlap_its_own_events(client, load_file, flags):
+    rows = [line(n, uuid=str(uuid.uuid4()), type="capture", source="web", message_id=str(n), received_at=AT)
+            for n in range(4)]
+    load_file("".join(rows[:2]), *flags)
+    client.settle()
+    assert load_file("".join(rows), *flags)[0] == (2, 2, 0)
+    assert "overlaps" in load_file("".join(rows), "--attempt", "3", check=2)[1]
+
+
+def test_the_endpoints_dry_run_only_counts(client):
+    load(client, line("known"))
+    person = {"person_id": ONE_UUID, "distinct_id": "ann", "properties": {"a": 1}, "created_at": AT}
+    body = (line("known") + line("new") + "{]\n" + json.dumps(person)).encode()
+    for _ in range(2):
+        counts = client.request("POST", "import?dry_run=true", body).json
+        assert (counts["accepted"], counts["rejected"], counts["dry_run"]) == (1, 1, True)
+    client.settle()
+    assert len(client.view("events")) == 1 and client.profiles() == {}
+
+
+def test_a_check_that_is_not_allowed_is_named_and_one_that_fails_stores_nothing(client, workdir):
+    (workdir / "rows").write_text(line())
+    env = {**os.environ, "TALLYMAN_TOKEN": client.key("events:write")}
+    result = tallyman("import", client.name, workdir / "rows", "--url", client.server.url, env=env)
+    assert result.returncode == 0 and "not checked: webhooks, live events" in result.stderr
+    result = tallyman("import", client.name, workdir / "rows", "--url", f"http://127.0.0.1:{free_port()}", env=env)
+    assert result.returncode == 1 and "nothing was stored, because this could not be checked" in result.stderr
