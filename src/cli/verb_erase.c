@@ -2,11 +2,13 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "base/text.h"
 #include "cli/api.h"
 #include "cli/command.h"
 #include "cli/verbs.h"
 #include "history/journal/erasure.h"
 #include "os/os.h"
+#include "os/text_file.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "json/read.h"
@@ -16,6 +18,7 @@
 #define POLL_MS 100
 
 #define STREAMS_SHOWN_MAX 50
+#define LIST_BYTES_MAX    (512u << 20) /* over 14 million IDs */
 
 struct erase {
     struct client_target target;
@@ -167,6 +170,44 @@ static int wait_until_erased(const struct erase *x)
     return code;
 }
 
+static int add_id(struct erase *x, struct slice id)
+{
+    if (!is_id(id)) {
+        output_error(VERB, "\"%.*s\" is not an event id: expected a lower-case UUIDv7",
+                     id.len < 60 ? (int)id.len : 60, id.ptr);
+        return EXIT_USAGE;
+    }
+    buf_put_slice(&x->ids, id);
+    return EXIT_DONE;
+}
+
+static int add_listed_ids(struct erase *x)
+{
+    struct buf text = {0};
+    struct err e = {0};
+    int r = text_file_load_fd(STDIN_FILENO, "standard input", LIST_BYTES_MAX, &text, &e);
+    int code = r == 0 ? EXIT_DONE : fail(EXIT_USAGE, e.text);
+
+    for (struct slice rest = buf_slice(&text); code == EXIT_DONE && rest.len != 0;) {
+        struct slice line = slice_trim(text_take_until(&rest, '\n'));
+
+        code = line.len != 0 ? add_id(x, line) : EXIT_DONE;
+    }
+    buf_free(&text);
+    return code;
+}
+
+static int add_operands(struct erase *x, const struct args *args)
+{
+    int code = EXIT_DONE;
+
+    for (unsigned i = 0; code == EXIT_DONE && i < args->operand_count; i++) {
+        code = strcmp(args->operand[i], "-") == 0 ? add_listed_ids(x)
+                                                  : add_id(x, slice_cstr(args->operand[i]));
+    }
+    return code;
+}
+
 static int run(struct erase *x, const struct args *args)
 {
     bool by_record = x->source != NULL;
@@ -177,16 +218,11 @@ static int run(struct erase *x, const struct args *args)
     if (x->stream != NULL && (!by_record || x->stream[0] == '\0')) {
         return fail(EXIT_USAGE, "--stream needs a name, and goes with --source and --record-key");
     }
-    for (unsigned i = 0; i < args->operand_count; i++) {
-        if (!is_id(slice_cstr(args->operand[i]))) {
-            output_error(VERB, "\"%.60s\" is not an event id: expected a lower-case UUIDv7",
-                         args->operand[i]);
-            return EXIT_USAGE;
-        }
-        buf_put_cstr(&x->ids, args->operand[i]);
-    }
-    int code = by_record ? find_record(x) : EXIT_DONE;
+    int code = by_record ? find_record(x) : add_operands(x, args);
     size_t count = x->ids.len / UUID_TEXT_LEN;
+    if (code == EXIT_DONE && !x->ids.failed && count == 0 && !by_record) {
+        return fail(EXIT_DONE, "standard input has no event IDs, so nothing was erased");
+    }
     if (code == EXIT_DONE && !x->ids.failed && count == 0 && x->stream != NULL) {
         output_error(VERB, "the record has no events in the stream \"%s\"", x->stream);
         return EXIT_FAILED;
@@ -239,9 +275,10 @@ int verb_erase(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "[EVENT_ID...]",
-        .about = "Permanently erases the payloads of history events, and waits until they are "
-                 "gone.\nTheir other fields, their hashes and copies in backups remain.\n"
-                 "So do payloads of up to 4 bytes.\n",
+        .about =
+            "Permanently erases the payloads of history events, and waits until they are "
+            "gone.\nTheir other fields, their hashes and copies in backups remain.\n"
+            "So do payloads of up to 4 bytes. - reads IDs from standard input, one on each line.\n",
         ARG_OPTIONS(options),
         .operands_max = ARGS_OPERANDS_MAX};
     struct args args;

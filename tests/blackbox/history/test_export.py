@@ -279,6 +279,18 @@ def test_appends_during_an_export_do_not_spoil_it(auditor):
         assert (first, last) == (newest - 3, newest) if "4" in options else first == 0 and last >= newest
 
 
+def test_a_list_of_ids_is_read_as_people_save_it_and_checked_first(auditor):
+    server = auditor.server
+    fill(server, 3)
+    ids = [e["event_id"] for e in replay_all(server)]
+    assert '"event_id" is not' in server.cli("erase", "--yes", "-", input=f"{ids[0]}\nevent_id\n", check=2).stderr
+    assert "--yes" in server.cli("erase", "-", input=ids[0], check=2).stderr
+    assert "nothing was erased" in server.cli("erase", "--yes", "-", input="\n", check=0).stderr
+    assert len(replay_all(server)) == 3
+    server.cli("erase", "--yes", "-", input=f"\ufeff{ids[0]} \r\n\r\n{ids[2]}", encoding="utf-8", check=0)
+    assert [e["payload"] for e in replay_all(server)[:3]] == [None, {"n": 1}, None]
+
+
 def test_the_manuals_recipe_expires_only_old_payloads(auditor, workdir):
     server, old = auditor.server, {"occurred_at": "1999-01-01T00:00:00Z"}
     frontier = server.append(batch("b", event(**old), source="before")).json["last_event_id"]
