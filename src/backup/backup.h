@@ -14,6 +14,7 @@
 #include "backup/backup_list.h"
 #include "backup/summary.h"
 #include "client/client.h"
+#include "os/late_sync.h"
 #include "store/restore/carried.h"
 #include "store/restore/restored.h"
 #include "term/progress.h"
@@ -65,8 +66,9 @@ struct backup {
     size_t known_count, known_cap;
     struct backup_writer list;
     struct backup_about about;
-    struct buf directories; /* of the tree: paths with their NULs, to be synced */
-    char *piece;            /* a mebibyte */
+    struct late_sync small_files; /* of the tree */
+    struct buf directories;       /* of the tree: paths with their NULs, to be synced */
+    char *piece;                  /* a mebibyte */
     struct progress progress;
     bool overwrites;     /* it takes over the databases of the previous staging copy */
     bool refused;        /* by the lineage check */

@@ -219,9 +219,10 @@ static int make_file(struct backup *b, const char *path, unsigned mode, char ful
     return fd < 0 ? err_os(e, fd, "make", full) : fd;
 }
 
-static int close_synced(int fd, int r, const char *full, struct err *e)
+static int close_synced(struct backup *b, int fd, uint64_t size, int r, const char *full,
+                        struct err *e)
 {
-    int synced = r == 0 ? os_fsync(fd) : 0;
+    int synced = r == 0 ? late_sync_file(&b->small_files, fd, size) : 0;
     int closed = os_close(fd);
     if (r != 0) {
         return r;
@@ -239,7 +240,7 @@ static int copy_open(struct backup *b, int fd, struct backup_entry *out, struct 
         return to;
     }
     int r = run_through(b, fd, to, out->size, out->path, out->sha256, e);
-    r = close_synced(to, r, full, e);
+    r = close_synced(b, to, out->size, r, full, e);
     if (r != 0) {
         (void)os_unlink(full);
     }
@@ -327,7 +328,7 @@ int backup_write(struct backup *b, const char *path, struct slice bytes, struct 
     sha256_once(bytes, out->sha256);
     r = os_pwrite_all(fd, bytes.ptr, bytes.len, 0, NULL);
     r = r < 0 ? err_os(e, r, "write", full) : 0;
-    return close_synced(fd, r, full, e);
+    return close_synced(b, fd, out->size, r, full, e);
 }
 
 int backup_hash(struct backup *b, const char *path, struct backup_entry *out, struct err *e)

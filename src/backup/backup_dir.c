@@ -1,9 +1,9 @@
 /* backup: the place where backups are kept, and the commit.
  *
  * Steps, and what a crash behind each leaves:
- *   1 tree-N made, files in it written and synced one by one     a tree that nothing names: removed
+ *   1 tree-N made, files in it written and synced (late_sync.h)  a tree that nothing names: removed
  *   2 the copy is proven (backup_prove.c)                        the same
- *   3 directories of the tree and BACKUP synced                  the same
+ *   3 small files, the tree's directories and BACKUP synced      the same
  *   4 backup.json.tmp written, synced                            the same, and this file
  *   5 rename to backup.json, BACKUP synced: the commit           the last backup, or this one
  *   6 expired backups are removed (backup_set.c)                 parts of them: removed
@@ -254,6 +254,7 @@ int backup_make_tree(struct backup *b, struct err *e)
     if (r < 0) {
         return err_os(e, r, "make", b->tree);
     }
+    late_sync_begin(&b->small_files, b->tree);
     r = backup_join(path, b->dir, LIST_TEMP, e);
     return r == 0 ? backup_writer_open(&b->list, path, e) : r;
 }
@@ -291,6 +292,10 @@ int backup_begin(struct backup *b, const char *dir, struct err *e)
 static int sync_directories(struct backup *b, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
+    int synced = late_sync_finish(&b->small_files);
+    if (synced < 0) {
+        return err_os(e, synced, "sync", b->tree);
+    }
     for (size_t at = 0; at < b->directories.len;) {
         const char *name = b->directories.ptr + at;
         int r = backup_join(path, b->tree, name, e);
@@ -373,6 +378,7 @@ void backup_free(struct backup *b)
     backup_writer_close(&b->list);
     free(b->known);
     free(b->piece);
+    late_sync_close(&b->small_files);
     buf_free(&b->directories);
     buf_free(&b->violations.text);
     for (size_t i = 0; i < sizeof fds / sizeof *fds; i++) {

@@ -3,7 +3,7 @@
  * Steps, and what a crash behind each leaves:
  *   1 the directory, and DATA/restoring in it, synced      no server, deliverer or backup takes it
  *   2 files, each hashed as it is copied, and synced       the same; a repeat takes what is right
- *   3 directories synced                                   the same
+ *   3 small files (late_sync.h) and directories synced     the same
  *   4 DATA/paused, durable                                 the same
  *   5 with --verify: the proof                             the same
  *   6 a newer backup's decisions are repeated (carry.h)    the same
@@ -47,6 +47,7 @@ struct restore {
     char tree[BACKUP_ROOT_MAX + BACKUP_TREE_MAX + 1];
     const char *data;
     struct restore_result *out;
+    struct late_sync small_files;
     struct buf directories;
     char *piece;
     struct progress progress;
@@ -230,6 +231,7 @@ static int read_piece(struct restore *t, const struct backup_entry *entry, int f
         return t->source->read(t->source->ctx, entry, at, out, e);
     }
     size_t n = entry->size - at < PIECE_BYTES ? (size_t)(entry->size - at) : PIECE_BYTES;
+    t->reader.end = entry->size;
     int64_t got = bulk_read(&t->reader, from, t->piece, n, at);
     *out = slice_of(t->piece, n);
     return got < (int64_t)n
@@ -266,7 +268,7 @@ static int copy_bytes(struct restore *t, const struct backup_entry *entry, int f
         return err_set(e, ERR_CORRUPT, "the backup was changed: %s has a different SHA-256",
                        entry->path);
     }
-    int r = os_fsync(to);
+    int r = late_sync_file(&t->small_files, to, entry->size);
     return r < 0 ? err_os(e, r, "sync", entry->path) : 0;
 }
 
@@ -336,6 +338,10 @@ int restore_entry(const struct restore_source *source, const char *tree,
 
 static int sync_directories(struct restore *t, struct err *e)
 {
+    int synced = late_sync_finish(&t->small_files);
+    if (synced < 0) {
+        return err_os(e, synced, "sync", t->data);
+    }
     for (size_t at = 0; at < t->directories.len;) {
         const char *path = t->directories.ptr + at;
         int r = os_sync_dir(path);
@@ -420,12 +426,14 @@ static int run(struct restore *t, const struct restore_options *options, struct 
     }
     if (r == 0) {
         progress_start_silent(&t->progress, "restore", t->out->about.bytes, 0);
+        late_sync_begin(&t->small_files, t->data);
         r = each_entry(t, restore_one, e);
         progress_end();
     }
     if (r == 0) {
         r = sync_directories(t, e);
     }
+    late_sync_close(&t->small_files);
     if (r == 0) {
         backup_count_events(t->data, t->out->about.held.elsewhere, &t->out->about);
         r = store_commit_restored(t->data, &t->out->pending_mutations, e);
