@@ -222,6 +222,8 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
     const char *upstream = put_nginx_upstream(section, site, name);
     buf_printf(
         &section->wanted,
+        "limit_conn_zone $binary_remote_addr zone=%s_clients:1m;\n"
+        "\n"
         "server {\n"
         "    listen %u ssl http2;\n"
         "    listen [::]:%u ssl http2;\n"
@@ -229,6 +231,10 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
         "    ssl_certificate %s;\n"
         "    ssl_certificate_key %s;\n"
         "    ssl_protocols TLSv1.2 TLSv1.3;\n"
+        "\n"
+        "    # An open request takes two of worker_connections, so one client must not have them "
+        "all.\n"
+        "    limit_conn %s_clients 256;\n"
         "\n"
         "    location / {\n"
         "        proxy_pass http://%s;\n"
@@ -253,6 +259,6 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
         "        }\n"
         "    }\n"
         "}\n",
-        site->port, site->port, site->host, certificate, key, upstream, upstream);
+        name, site->port, site->port, site->host, certificate, key, name, upstream, upstream);
     return r;
 }

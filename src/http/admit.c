@@ -7,6 +7,7 @@
  * shape says for overload): nothing of its body
  * was used. A body of unknown length takes its budget in steps of HTTP_BODY_STEP_BYTES. One that
  * needs a single step does not wait behind larger ones, and a share of the budget is for it alone.
+ * Nobody waits for a client that holds far more (evict.c).
  *
  * An answer that refuses a request whose body has not been read in full always ends the connection:
  * what follows can then not be mistaken for a request. Everything here is an answer; a connection
@@ -169,7 +170,8 @@ void http_conn_ask_budget(struct http_conn *c, struct http_request *req, uint64_
     bool small = n <= HTTP_BODY_STEP_BYTES && req->reserved == 0;
 
     c->want_bytes = n;
-    if ((small || TAILQ_EMPTY(&s->waiters)) && http_budget_take(s, req->reserved, n)) {
+    if (((small || TAILQ_EMPTY(&s->waiters)) && http_budget_take(s, req->reserved, n)) ||
+        http_budget_claim(req, n)) {
         start_body(c, req);
         return;
     }

@@ -40,6 +40,7 @@ struct http_conn *http_conn_new(struct http_server *s, int fd, bool unix_socket)
     c->fd = fd;
     c->server = s;
     c->unix_socket = unix_socket;
+    c->peer = unix_socket ? (struct http_peer){0} : http_peer_read(fd);
     c->idle_since_ms = s->now_ms;
     c->events = EPOLLIN;
     TAILQ_INIT(&c->queue);

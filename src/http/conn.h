@@ -12,6 +12,7 @@
 #include <sys/queue.h>
 
 #include "http/body.h"
+#include "http/forwarded.h"
 #include "http/head.h"
 #include "http/http.h"
 #include "http/pool.h"
@@ -63,7 +64,9 @@ struct http_request {
     enum http_auth auth; /* what config.authorize is asked for, also of a refused request */
     uint64_t reserved;   /* of the body budget */
     void *user;
-    size_t queued_bytes; /* its share of conn->queued_bytes */
+    size_t queued_bytes;    /* its share of conn->queued_bytes */
+    struct http_peer peer;  /* its connection's, which may be gone */
+    uint16_t client_bucket; /* a hash of its client; 0 until evict.c needs it */
     bool unix_socket;
     unsigned site;
     bool handed; /* on_request was called: the door has it */
@@ -131,7 +134,7 @@ struct http_conn {
     uint64_t sample_id;   /* see unmatched.c */
     uint32_t events;      /* what epoll watches for */
     unsigned blank_lines; /* ignored before a request line */
-    uint16_t peer_bucket; /* a hash of the address; 0 until evict.c needs it */
+    struct http_peer peer;
     bool unix_socket;
     unsigned site;
     bool continue_due; /* 100 Continue, unless the body comes first */
@@ -169,6 +172,7 @@ struct http_pattern {
 
 struct http_server {
     struct http_config config;
+    struct http_networks proxies;
     struct http_unmatched unmatched;
     struct http_pattern *patterns; /* of config.routes, in their order */
     struct http_head_limits head_limits;
@@ -224,6 +228,9 @@ void http_conn_drain(struct http_conn *c);
 /* ---- evict.c ---- */
 /* Closes another connection in favour of the accepted descriptor. False if none may be closed. */
 bool http_evict_for(struct http_server *s, int fd);
+/* Like http_budget_take, but only if another client holds far more than the asker's. It then goes
+ * before the waiters, and ends as many of that client's unfinished bodies as it needs to. */
+bool http_budget_claim(struct http_request *asker, uint64_t n);
 
 /* ---- request.c ---- */
 struct http_request *http_request_new(struct http_conn *c); /* at the tail of c's queue, or NULL */
@@ -235,6 +242,7 @@ void http_request_bury(struct http_server *s); /* end of a turn */
 void http_request_free(struct http_request *req);
 /* n more bytes for a body that holds `held` of them; false: not to be had now. */
 bool http_budget_take(struct http_server *s, uint64_t held, uint64_t n);
+void http_budget_return(struct http_request *req); /* all that it has reserved */
 void http_request_set_busy(struct http_request *req, bool *flag, bool busy);
 void http_request_count_bytes(struct http_request *req); /* brings queued_bytes up to date */
 /* A job for the pool, which the loop waits for before it ends. false as http_pool_submit. */

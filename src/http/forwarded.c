@@ -147,7 +147,7 @@ static bool same_bits(const uint8_t *a, const uint8_t *b, unsigned bits)
     return rest == 0 || (a[bits / 8] ^ b[bits / 8]) >> (8 - rest) == 0;
 }
 
-static bool peer_address(const struct http_request *req, uint8_t out[16])
+struct http_peer http_peer_read(int fd)
 {
     union {
         struct sockaddr any;
@@ -156,15 +156,33 @@ static bool peer_address(const struct http_request *req, uint8_t out[16])
         struct sockaddr_storage room;
     } a = {.any = {.sa_family = AF_UNSPEC}};
     unsigned len = sizeof a;
-    if (req->unix_socket || req->conn == NULL || os_getpeername(req->conn->fd, &a.any, &len) != 0) {
-        return false;
+    struct http_peer peer = {0};
+    if (os_getpeername(fd, &a.any, &len) != 0) {
+        return peer;
     }
     if (a.any.sa_family == AF_INET) {
-        map_v4(out, &a.v4.sin_addr);
-        return true;
+        map_v4(peer.address, &a.v4.sin_addr);
+    } else if (a.any.sa_family == AF_INET6) {
+        memcpy(peer.address, &a.v6.sin6_addr, sizeof peer.address);
     }
-    memcpy(out, &a.v6.sin6_addr, 16);
-    return a.any.sa_family == AF_INET6;
+    peer.known = a.any.sa_family == AF_INET || a.any.sa_family == AF_INET6;
+    return peer;
+}
+
+size_t http_peer_network_bytes(const struct http_peer *peer)
+{
+    return memcmp(peer->address, mapped, sizeof mapped) == 0 ? 16 : 8;
+}
+
+static bool peer_address(const struct http_request *req, uint8_t out[16])
+{
+    memcpy(out, req->peer.address, sizeof req->peer.address);
+    return req->peer.known;
+}
+
+void http_set_proxies(struct http_server *s, const struct http_networks *proxies)
+{
+    s->proxies = *proxies;
 }
 
 bool http_networks_have(const struct http_networks *networks, const uint8_t address[16])
@@ -419,6 +437,14 @@ void http_client_address(const struct http_request *req, const struct http_netwo
     } else {
         out[0] = '?';
     }
+}
+
+struct http_peer http_client(const struct http_request *req, const struct http_networks *proxies)
+{
+    struct http_peer named = {0};
+    bool said =
+        http_peer_is(req, proxies) && forwarded_for(req, proxies, named.address, &named.known);
+    return said ? named : req->peer;
 }
 
 bool http_names_client(const struct http_request *req)

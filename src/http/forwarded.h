@@ -2,7 +2,7 @@
  * host that its client used, and who that was. Believed is a proxy that is listed, and nobody else:
  * anybody can write such headers.
  *
- * Threads: a list is read by any; the rest is the loop's. */
+ * Threads: any, since only a request's head and peer are read, which stay until its answer. */
 #ifndef HTTP_FORWARDED_H
 #define HTTP_FORWARDED_H
 
@@ -28,6 +28,19 @@ int http_networks_parse(const char *list, struct http_networks *out, struct err 
 bool http_networks_have(const struct http_networks *networks, const uint8_t address[16]);
 /* Whether the far end of the request's connection is one of them. */
 bool http_peer_is(const struct http_request *req, const struct http_networks *networks);
+
+/* The far end of a connection, or a client behind it. */
+struct http_peer {
+    uint8_t address[16]; /* IPv4 mapped; zero unless known */
+    bool known;
+};
+struct http_peer http_peer_read(int fd);
+/* How many of the address's bytes tell clients apart. An IPv6 client has a whole /64. */
+size_t http_peer_network_bytes(const struct http_peer *peer);
+/* The client that a listed proxy names, or else the far end. */
+struct http_peer http_client(const struct http_request *req, const struct http_networks *proxies);
+/* Before http_run: the proxies whose clients each get a share of connections and memory. */
+void http_set_proxies(struct http_server *s, const struct http_networks *proxies);
 
 #define HTTP_ADDRESS_MAX 48
 /* Who is counted as one client: the address of the connection's far end or, where that is one of

@@ -34,6 +34,7 @@ struct http_request *http_request_new(struct http_conn *c)
         req->server = s;
     }
     req->conn = c;
+    req->peer = c->peer;
     TAILQ_INSERT_TAIL(&c->queue, req, link);
     c->queue_count++;
     return req;
@@ -118,6 +119,18 @@ static void unlink_request(struct http_request *req)
     req->conn = NULL;
 }
 
+void http_budget_return(struct http_request *req)
+{
+    struct http_server *s = req->server;
+
+    ensure(s->budget_used >= req->reserved);
+    if (req->reserved != 0) {
+        s->budget_used -= req->reserved;
+        metric_set(METRIC_HTTP_BODY_BYTES, s->budget_used);
+        req->reserved = 0;
+    }
+}
+
 void http_request_release(struct http_request *req)
 {
     struct http_server *s = req->server;
@@ -127,12 +140,7 @@ void http_request_release(struct http_request *req)
     ensure(!req->streaming);
     ensure(!req->queued);
     unlink_request(req);
-    ensure(s->budget_used >= req->reserved);
-    if (req->reserved != 0) {
-        s->budget_used -= req->reserved;
-        metric_set(METRIC_HTTP_BODY_BYTES, s->budget_used);
-        req->reserved = 0;
-    }
+    http_budget_return(req);
     req->dead = true;
     TAILQ_INSERT_TAIL(&s->dead_requests, req, link);
 }
@@ -278,7 +286,7 @@ bool http_answered(const struct http_request *req)
 bool http_reserve(struct http_request *req, uint64_t n)
 {
     ensure(!req->answered);
-    if (!http_budget_take(req->server, req->reserved, n)) {
+    if (!http_budget_take(req->server, req->reserved, n) && !http_budget_claim(req, n)) {
         return false;
     }
     req->reserved += n;

@@ -211,7 +211,9 @@ static void set_wake(struct serve *sv, struct http_server *server)
 
 static int make_server(struct serve *sv, const struct config *c, struct err *e)
 {
-    int r = serve_make_routes(sv, e);
+    struct http_networks proxies;
+    int r = http_networks_parse(c->trusted_proxies, &proxies, e);
+    r = r != 0 ? r : serve_make_routes(sv, e);
     if (r != 0) {
         return r;
     }
@@ -233,7 +235,11 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
                              .handle_signals = true};
     sv->server = http_new(&hc, e);
     set_wake(sv, sv->server);
-    return sv->server == NULL ? e->code : 0;
+    if (sv->server == NULL) {
+        return e->code;
+    }
+    http_set_proxies(sv->server, &proxies);
+    return 0;
 }
 
 int serve_open_journal(const struct config *c, bool threads, struct journal **out, struct err *e)

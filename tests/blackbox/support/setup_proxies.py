@@ -71,7 +71,8 @@ def nginx(files, port):
                                                    files.proxy.read_text()))
     temp = "".join(f"{name}_temp_path {name};\n" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     (files.folder / "nginx.conf").write_text(
-        f"daemon off; user {getpass.getuser()}; pid pid; error_log stderr;\nevents {{}}\n"
+        f"daemon off; user {getpass.getuser()}; pid pid; error_log stderr;\n"
+        "events { worker_connections 768; }\n"  # as in Debian's nginx.conf
         f"http {{\naccess_log off;\n{temp}include {files.folder.parent}/*/site.conf;\n}}\n{WORKERS}")
     return ["/usr/sbin/nginx", "-p", files.folder, "-c", "nginx.conf"], files.certificate
 

@@ -146,6 +146,7 @@ static void check_client(const char *from, const char *headers, const char *want
     assert_int_equal(http_networks_parse("127.0.0.1, 10.0.0.0/8, fd00::/8", &proxies, &e), 0);
     assert_int_equal(http_head_parse(&req.head, fields, 16, &limits, text, (size_t)n), 0);
     far_end = from;
+    req.peer = http_peer_read(conn.fd);
     memset(out, 'x', sizeof out);
     http_client_address(&req, &proxies, out);
     if (strcmp(out, want) != 0) {
