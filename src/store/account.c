@@ -86,19 +86,25 @@ uint64_t account_measure_disk(struct store *s)
     disk_reserve_read(&r);
     uint64_t floor = r.bytes + r.margin_bytes;
     uint64_t room = 0;
+    if (disk_reserve_room(&r, 0) < 2 * r.kept_bytes &&
+        db_number(s->db, "PRAGMA freelist_count", 0, &pages, &(struct err){0}) != 0) {
+        pages = 0;
+    }
     if (r.free_inodes >= r.inodes && r.free_bytes >= floor) {
         room = r.free_bytes - r.bytes;
     } else if (r.free_inodes >= r.inodes && r.free_bytes >= r.margin_bytes &&
-               db_number(s->db, "PRAGMA freelist_count", 0, &pages, &(struct err){0}) == 0 &&
                (uint64_t)pages * PAGE_BYTES >= r.margin_bytes) {
         /* Until the file shrinks, a queue that filled the disk and drained must reuse it. */
         room = r.margin_bytes;
     }
     s->account.disk_full = room == 0;
+    s->account.disk = r;
+    /* Unused pages are room for the queue, but not for an engine. */
+    s->account.disk.free_bytes += r.has_engine ? 0 : (uint64_t)pages * PAGE_BYTES;
     return room;
 }
 
-int account_disk_room(struct store *s, uint64_t bytes, struct err *e)
+static void measure_once_a_turn(struct store *s)
 {
     struct account *a = &s->account;
 
@@ -106,6 +112,23 @@ int account_disk_room(struct store *s, uint64_t bytes, struct err *e)
         a->disk_room = account_measure_disk(s);
         a->disk_measured = true;
     }
+}
+
+bool account_take_allowance(struct store *s, struct account_project *p, uint64_t bytes)
+{
+    measure_once_a_turn(s);
+    if (!allowance_covers(s, p, bytes + ROW_BYTES)) {
+        return false;
+    }
+    p->public_bytes += bytes + ROW_BYTES;
+    return true;
+}
+
+int account_disk_room(struct store *s, uint64_t bytes, struct err *e)
+{
+    struct account *a = &s->account;
+
+    measure_once_a_turn(s);
     uint64_t needed = 2 * (bytes + ROW_BYTES); /* in the WAL, then in the database */
     if (needed > a->disk_room) {
         return err_set(e, ERR_LOW_SPACE, "only the disk reserve is left");
@@ -161,6 +184,9 @@ int account_room(struct store *s, struct account_project *p, uint64_t bytes, str
     if (check_queue(s, p, bytes, e) != 0) {
         /* An import waits for the queue as a matter of course. */
         return p->importing ? e->code : refusals_report(s, REFUSAL_QUEUE, p->id, e);
+    }
+    if (p->by_public_key && !account_take_allowance(s, p, bytes)) {
+        return allowance_refuse(s, p->id, e);
     }
     return project_limits_charge(s, p->id, &p->limits, p->importing ? RATE_EXEMPT : rate,
                                  (int64_t)bytes, e);
@@ -255,6 +281,9 @@ int account_job_keep(struct store *s, struct err *e)
         if (r < 0) {
             return r;
         }
+        if (p->public_bytes > 0) {
+            allowance_charge(s, p->id, p->public_bytes);
+        }
     }
     sums_add(&a->turn, &a->job);
     account_job_begin(s);
@@ -282,5 +311,6 @@ void account_turn_keep(struct store *s)
 void account_free(struct account *a)
 {
     free(a->project);
+    free(a->allowances.list);
     *a = (struct account){0};
 }

@@ -9,6 +9,8 @@
 
 #include <stddef.h>
 
+#include "store/allowance.h"
+#include "store/disk_reserve.h"
 #include "store/projects/project_limits.h"
 #include "store/queue/delivered.h"
 #include "store/store.h"
@@ -27,6 +29,8 @@ struct account_project {
     struct project_limits limits;   /* with this job's events charged */
     bool importing;                 /* the rate limit does not apply */
     struct delivered_day delivered; /* not saved yet */
+    bool by_public_key;             /* its events count against the allowance */
+    uint64_t public_bytes;          /* what this job takes of it */
     bool made_rejected_room;
     bool deleted; /* it accepts nothing new */
     bool success; /* its delivery is recorded */
@@ -40,7 +44,9 @@ struct account {
     bool any_captured;
     uint64_t disk_room; /* left for this turn, if disk_measured */
     bool disk_measured;
-    bool disk_full; /* the last measurement found no room above the reserve */
+    bool disk_full;           /* the last measurement found no room above the reserve */
+    struct disk_reserve disk; /* that measurement, for the allowances */
+    struct allowances allowances;
 };
 
 /* The project's entry of the running job; valid until the next call. ERR_NOT_FOUND: no counters,
@@ -54,6 +60,8 @@ int account_room(struct store *s, struct account_project *p, uint64_t bytes,
 /* Takes room for a captured row from the space above the disk reserve. ERR_LOW_SPACE, which unlike
  * ERR_NO_SPACE fails only this job. */
 int account_disk_room(struct store *s, uint64_t bytes, struct err *e) MUST_CHECK;
+/* Counts a row that a public key sent against the project's allowance. False if it is spent. */
+bool account_take_allowance(struct store *s, struct account_project *p, uint64_t bytes);
 /* The bytes that one turn may capture now. */
 uint64_t account_measure_disk(struct store *s);
 

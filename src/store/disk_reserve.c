@@ -17,6 +17,7 @@
 #define WORKING_BYTES_MAX (256 * MIB)
 #define COMMIT_BYTES_MAX  (32 * MIB)
 #define HELD_BYTES_MAX    (1024 * MIB)
+#define KEPT_BYTES_MAX    (10240 * MIB)
 #define FREE_INODES_MAX   4096u
 #define HELD_INODES_MAX   512u
 #define PLENTY_OF_INODES  1000000u /* with more than this free, none are held */
@@ -33,6 +34,7 @@ static struct {
     uint64_t setting, table_bytes;
     uint64_t held_bytes, held_inodes;
     uint64_t refill_ns;
+    bool has_engine;
     bool attached;                          /* another process owns the files */
     uint64_t reported_floor, reported_held; /* its capture floor, and what the files held then */
     void (*refresh)(void);
@@ -113,7 +115,9 @@ static struct disk_reserve levels(const struct shares *s)
                              .inodes = s->working_inodes + s->recovery_inodes -
                                        least(s->recovery_inodes, state.held_inodes),
                              .margin_bytes = s->working / 2,
-                             .held_bytes = state.held_bytes};
+                             .held_bytes = state.held_bytes,
+                             .kept_bytes = least(s->disk.bytes / 10, KEPT_BYTES_MAX),
+                             .has_engine = state.has_engine};
 
     r.reached = r.free_bytes < r.bytes || r.free_inodes < r.inodes;
     r.near = r.free_bytes / 3 < s->working + s->recovery ||
@@ -129,6 +133,13 @@ void disk_reserve_read(struct disk_reserve *out)
     *out = measure(&s) ? levels(&s)
                        : (struct disk_reserve){.free_bytes = UINT64_MAX, .free_inodes = UINT64_MAX};
     mutex_unlock(&lock);
+}
+
+uint64_t disk_reserve_room(const struct disk_reserve *r, uint64_t queued_bytes)
+{
+    uint64_t taken = r->bytes + r->margin_bytes + (r->has_engine ? queued_bytes : 0);
+
+    return r->free_bytes - least(r->free_bytes, taken);
 }
 
 uint64_t disk_reserve_capture_floor(void)
@@ -324,6 +335,7 @@ bool disk_reserve_reached(void)
 void disk_reserve_set_table_bytes(uint64_t bytes)
 {
     mutex_lock(&lock);
+    state.has_engine = true;
     state.table_bytes = least(bytes, UINT64_MAX / 2);
     mutex_unlock(&lock);
 }

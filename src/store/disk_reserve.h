@@ -18,6 +18,8 @@ struct disk_reserve {
     uint64_t bytes, inodes;           /* delivery to the engine stops below these */
     uint64_t margin_bytes;            /* capture stops this much earlier */
     uint64_t held_bytes;              /* allocated to its files, and so not free */
+    uint64_t kept_bytes;              /* the last room above capture's floor: see allowance.h */
+    bool has_engine;                  /* queued events are delivered to this disk */
     bool reached;                     /* free space or inodes are below the reserve */
     bool near;                        /* or they soon may be */
 };
@@ -37,6 +39,8 @@ void disk_reserve_tick(void);
 void disk_reserve_release(void);
 
 void disk_reserve_read(struct disk_reserve *out);
+/* The space above capture's floor, once `queued_bytes` of events are delivered. */
+uint64_t disk_reserve_room(const struct disk_reserve *r, uint64_t queued_bytes);
 /* The free space at which capture stops. */
 uint64_t disk_reserve_capture_floor(void);
 /* The free space that uploads leave. It is a margin higher, so that capture continues. */

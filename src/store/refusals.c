@@ -31,6 +31,13 @@ static const struct {
                           "events with `tallyman event-retention set ID --days N`.",
                           false},
                          60},
+    [REFUSAL_ALLOWANCE] = {{"project_storage_full",
+                            "A project's events are refused to save the disk",
+                            "Free space, grow the file system, or delete old events with `tallyman "
+                            "event-retention set ID --days N`. If the events are a flood, replace "
+                            "the project's public token.",
+                            false},
+                           60},
     [REFUSAL_REJECTED_LIST] = {{"rejected_list_full", "A project's rejected list is full",
                                 "Fix the client named by `tallyman rejected --project ID`, then "
                                 "run `tallyman rejected clear ID`.",
@@ -49,9 +56,9 @@ static const struct {
           false},
          24 * 60},
     [REFUSAL_COOKIELESS] =
-        {{"project_not_cookieless", "All cookieless visitors count as one",
-          "Run `tallyman project set ID --cookieless`, or remove `cookieless_mode` "
-          "from the site's snippet. Earlier visitors cannot be separated.",
+        {{"project_not_cookieless", "Some cookieless visitors count as one",
+          "Give their events an address, a host and a user agent. Behind a proxy, set "
+          "`trusted_proxies`. Earlier visitors cannot be separated.",
           false},
          24 * 60},
 };

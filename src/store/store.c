@@ -435,6 +435,7 @@ void store_tick(struct store *s)
     if (!s->poisoned && store_check_files(s)) {
         look_for_space(s);
         (void)account_measure_disk(s);
+        allowance_tick(s);
         receipts_tick(s);
         control_tick(s);
         store_merge_if_due(s);

@@ -18,9 +18,8 @@
 #include "store/restore/carried.h"
 #include "worker/job.h"
 
-#define LOW_DISK_BYTES_MAX (UINT64_C(5) << 30)
-#define REFUSALS_MIN       10
-#define FIRST_BACKUP_MS    (UINT64_C(24) * 3600 * 1000)
+#define REFUSALS_MIN    10
+#define FIRST_BACKUP_MS (UINT64_C(24) * 3600 * 1000)
 
 #define KIND(name, is_critical, what, what_to_do) \
     static const struct problem_kind name = {#name, what, what_to_do, is_critical}
@@ -108,8 +107,10 @@ static void check_cluster(struct node *node)
     REPORT(standby && st.error[0] != '\0', cluster_failing, "", "%s", st.error);
 }
 
-/* A disk that is already `full` has a problem of its own. */
-static void check_disk(const char *data, const struct disk_reserve *reserve, bool full)
+/* It warns well before the kept space is reached, where busy projects are refused. A disk that is
+ * already `full` has a problem of its own. */
+static void check_disk(const char *data, const struct disk_reserve *reserve, uint64_t queued_bytes,
+                       bool full)
 {
     struct os_disk disk;
 
@@ -119,16 +120,18 @@ static void check_disk(const char *data, const struct disk_reserve *reserve, boo
     metric_set(METRIC_DISK_FREE, disk.free_bytes);
     metric_set(METRIC_DISK_SIZE, disk.bytes);
     bool few_inodes = disk.free_inodes < disk.inodes / 20;
-    bool few_bytes = disk.free_bytes < disk.bytes / 10 && disk.free_bytes < LOW_DISK_BYTES_MAX;
+    uint64_t room = disk_reserve_room(reserve, queued_bytes), kept = reserve->kept_bytes;
+    bool few_bytes = room < 2 * kept;
     if (full || !(few_bytes || few_inodes || reserve->near)) {
         problem_clear(&disk_low, NULL);
     } else if (few_inodes || reserve->free_inodes / 3 < reserve->inodes) {
         problem_raise(&disk_low, "", "%llu of %llu inodes are free",
                       (unsigned long long)disk.free_inodes, (unsigned long long)disk.inodes);
     } else {
-        problem_raise(&disk_low, "", "%llu of %llu MiB are free",
-                      (unsigned long long)(disk.free_bytes >> 20),
-                      (unsigned long long)(disk.bytes >> 20));
+        problem_raise(
+            &disk_low, "", "%llu of %llu MiB are free, and busy projects can fill %llu MiB more",
+            (unsigned long long)(disk.free_bytes >> 20), (unsigned long long)(disk.bytes >> 20),
+            (unsigned long long)((room > kept ? room - kept : 0) >> 20));
     }
 }
 
@@ -266,7 +269,8 @@ void checks_server(const struct manage *m)
     bool delivery_held = m->query.engine_socket != NULL && reserve.reached;
 
     check_journal(m->journal, &journal);
-    check_disk(m->data, &reserve, journal.no_space || queue.no_space || delivery_held);
+    check_disk(m->data, &reserve, queue.pending_bytes,
+               journal.no_space || queue.no_space || delivery_held);
     backup_record_report(m->data, NULL);
     if (m->node != NULL) {
         check_cluster(m->node);

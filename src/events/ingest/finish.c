@@ -152,6 +152,7 @@ int capture_store(struct store_job *job, struct store *s, struct err *e)
     }
     r = b->import && !b->dry_run ? queue_check_half_empty(s, b->project->id, e) : 0;
     r = r != 0 || !b->import ? r : import_mark_erased(b, s, e);
+    r = r != 0 || b->public_key == 0 ? r : queue_mark_public(s, b->project->id, e);
     r = r != 0 ? r : capture_plan_lookup(b, s, e);
     if (b->dry_run) {
         return r != 0 || b->lookups > 0 ? r : import_find_duplicates(b, s, e);

@@ -56,6 +56,8 @@ int queue_put(struct store *s, const struct queue_event *ev, struct queue_receip
 /* ERR_QUEUE_FULL if the project or the instance has used more than half of a limit. Bulk loads
  * call it first, to leave space for live events. It exempts the job from the rate limit. */
 int queue_check_half_empty(struct store *s, int64_t project, struct err *e) MUST_CHECK;
+/* The job's events come from a public key, so they count against the allowance (allowance.h). */
+int queue_mark_public(struct store *s, int64_t project, struct err *e) MUST_CHECK;
 
 /* A bad event of a batch that was otherwise taken. Kept (with its text) up to
  * QUEUE_REJECTED_MAX entries and QUEUE_REJECTED_BYTES_MAX a project; a full list drops some of its

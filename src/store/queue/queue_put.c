@@ -78,6 +78,17 @@ int queue_check_half_empty(struct store *s, int64_t project, struct err *e)
     return 0;
 }
 
+int queue_mark_public(struct store *s, int64_t project, struct err *e)
+{
+    struct account_project *p;
+    int r = account_project(s, project, &p, e);
+
+    if (r == 0) {
+        p->by_public_key = true;
+    }
+    return r;
+}
+
 static bool rejected_fits(const struct account_project *p, int64_t size)
 {
     return p->kept + p->d_kept < QUEUE_REJECTED_MAX &&
@@ -129,7 +140,7 @@ int queue_put_rejected(struct store *s, const struct queue_rejected *rej, struct
         size <= (int64_t)QUEUE_REJECTED_BYTES_MAX / 20 && make_rejected_room(s, p, e) != 0) {
         return e->code;
     }
-    if (!rejected_fits(p, size)) {
+    if (!rejected_fits(p, size) || !account_take_allowance(s, p, rej->text.len)) {
         account_add_rejected(s, p, false, 0);
         return 0;
     }

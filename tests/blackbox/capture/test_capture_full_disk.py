@@ -37,13 +37,14 @@ def full(small_disk, make_server, workdir, far):  # noqa: F811
 
 
 def put_until_refused(world, size):
+    """Public keys are refused first, so the native requests fill the rest."""
     for i in range(4000):
         items = world.items(4, fill=random.Random(i).randbytes(size // 2).hex())  # it must not compress
         request = (world.demo.batch, world.demo.v1, world.demo.native)[i % 3](items)
         answer = world.server.request("POST", request.path, request.body, request.headers, unix=request.unix)
         world.ledger.sending(request)
         world.ledger.answered(request, answer.status, answer.body)
-        if answer.status != 200:
+        if answer.status != 200 and b"kept for projects that send little" not in answer.body:
             assert answer.status == 503 and int(answer.headers["retry-after"]) > 0, (answer.status, answer.body)
             return
     raise AssertionError("the disk does not get full")

@@ -112,10 +112,11 @@ def assert_refused(client):
 
 
 def flood_until_full(flood, quiet):
-    """Sends until the disk stays full after replaced parts are gone. Returns the quiet project's new events."""
+    """Sends native events, which have no allowance, until the disk stays full after replaced parts are gone.
+    Returns the quiet project's new events."""
     accepted = 0
     while True:
-        while send(flood, events(1000)).status == 200:
+        while flood.request("POST", "events", {"events": events(1000)}).status == 200:
             accepted += send(quiet, events(1)).status == 200
         try:
             wait_for(lambda: flood.server.get("/readyz").status == 503, seconds=3)
