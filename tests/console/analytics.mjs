@@ -319,7 +319,7 @@ export function analyticsTests() {
     assert.deepEqual(params(), { days: '90', event: 'signup' });
   });
 
-  test('cookieless mode has a switch, and traffic warns about the time when it was off', async () => {
+  test('cookieless mode has a switch, and traffic warns about visitors without a daily ID', async () => {
     await open('projects');
     await click('New project');
     await dialog.getByLabel('ID', { exact: true }).fill('journal');
@@ -333,17 +333,18 @@ export function analyticsTests() {
     await post('/capture', { api_key: token, ...view('$posthog_cookieless', '25T10:00', '/', { $cookieless_mode: true }) });
     await server.drained();
     await open(`projects/journal/traffic?${WEEK}`);
-    await see('tallyman project set ID --cookieless');
+    await see('stored without a daily ID');
     await see('Segment and other events must send');
     await audit('cookieless');
     const hint = async (id) => JSON.parse(await server.cli('analyze', 'traffic', id, '--from', '2025-03-24', '--to', '2025-03-30', '--json')).hint;
     assert.equal(await hint('site'), null);
     await follow('Events');
-    await follow('Open setup');
+    await see('Some cookieless visitors count as one');
+    await open('projects/journal/setup');
     await click('Turn on');
     await click('Turn on', dialog);
     await see("cookieless_mode: 'always'");
-    assert.match(await hint('journal'), /cookieless mode was off/);
+    assert.match(await hint('journal'), /count as one/);
   });
 
   test('conversion rates name their divisor, and tables download as text', async () => {

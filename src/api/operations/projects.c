@@ -593,11 +593,12 @@ static const struct field show_output[] = {
     PROJECT_PROBLEMS_FIELD,
     {0}};
 
-#define CAPTURE_FIELDS                                                                        \
-    FIELD(BOOL, "cookieless", "Give cookieless events a daily visitor ID", .optional = true), \
-        FIELD(TEXT, "cookieless_day", "Whose midnight changes that ID",                       \
-              .choices = cookieless_days, .optional = true),                                  \
-        FIELD(BOOL, "enrich", "Add the country and profile values to PostHog events",         \
+#define CAPTURE_FIELDS                                                                \
+    FIELD(BOOL, "cookieless", "Reject cookieless events that can get no daily ID",    \
+          .optional = true),                                                          \
+        FIELD(TEXT, "cookieless_day", "Whose midnight changes that ID",               \
+              .choices = cookieless_days, .optional = true),                          \
+        FIELD(BOOL, "enrich", "Add the country and profile values to PostHog events", \
               .optional = true)
 
 static const struct field create_input[] = {

@@ -384,8 +384,8 @@ static bool is_zero(struct slice row, const char *column)
 static const char *hint_for(const struct call *call, struct slice current)
 {
     if (!is_zero(current, "has_shared_id")) {
-        return "all cookieless visitors count as one for the time in which the project's "
-               "cookieless mode was off; to turn it on, run `tallyman project set ID --cookieless`";
+        return "some cookieless visitors count as one, because their events were stored without a "
+               "daily ID; `tallyman status` names the cause if that still happens";
     }
     if (!is_zero(current, "event_count") ||
         !(is_filtered(call, "filters") || is_filtered(call, "person_filters"))) {

@@ -12,7 +12,6 @@ const PAGES = new Map([
   ['pipeline_failing', ['Review pipelines', 'projects/*/pipelines']],
   ['pipeline_halted', ['Review pipelines', 'projects/*/pipelines']],
   ['dead_letters', ['Review pipelines', 'projects/*/pipelines']],
-  ['project_not_cookieless', ['Open setup', 'projects/*/setup']],
   ['files_parked', ['Review files', 'files/parked']],
   ['files_failing', ['View failures', 'files/retry_wait']],
   ['files_late', ['View', 'files/sent']],

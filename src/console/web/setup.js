@@ -106,7 +106,7 @@ function cookielessCard(id, enabled) {
         'p',
         {},
         enabled
-          ? 'Until you replace the snippet on your site, all cookieless visitors count as one, and their user agents are stored.'
+          ? 'This tab will show snippets that use cookies. Until you replace the one on your site, its visitors still get a daily ID.'
           : 'This applies to new events. Your site must also use the cookieless snippet, which this tab will show.',
       ),
     );

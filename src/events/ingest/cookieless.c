@@ -1,4 +1,5 @@
-/* Cookieless mode: a visitor's distinct ID is a keyed hash of address, domain and user agent.
+/* Cookieless events: a visitor's distinct ID is a keyed hash of address, domain and user agent.
+ * Without one of those, an event is rejected in cookieless mode, and otherwise keeps the shared ID.
  *
  * Invariant: the personal inputs are removed before the event is stored, whether it is accepted or
  * rejected. Everything downstream, `raw` included, is derived from the stored text. */
@@ -62,7 +63,7 @@ static int64_t visitor_day(const struct capture_batch *b, struct slice propertie
     struct slice offset = {0};
     uint64_t minutes;
 
-    if (b->project->cookieless_visitor_day && properties.len > 0) {
+    if ((b->project->cookieless_visitor_day || !b->project->cookieless) && properties.len > 0) {
         posthog_find_members(properties, &SLICE("$timezone_offset"), 1, &offset);
     }
     bool ahead = slice_starts(offset, SLICE("-"));
@@ -99,7 +100,7 @@ static bool put_input(struct buf *out, struct slice value, struct slice fallback
     return value.len > 0;
 }
 
-/* Writes the message to hash. Returns NULL, or why the event is rejected. */
+/* Writes the message to hash. Returns NULL, or why the event gets no ID. */
 static const char *put_visitor(const struct capture_batch *b, const struct queue_event *q,
                                struct slice properties, struct buf *out)
 {
@@ -107,8 +108,9 @@ static const char *put_visitor(const struct capture_batch *b, const struct queue
                                              SLICE("$cookieless_extra")};
     struct slice input[INPUT_COUNT] = {0}, none = {0}, agent;
 
-    if (slice_eq(q->event, SLICE("$identify")) || slice_eq(q->event, SLICE("$create_alias")) ||
-        slice_eq(q->event, SLICE("$merge_dangerously"))) {
+    if (b->project->cookieless &&
+        (slice_eq(q->event, SLICE("$identify")) || slice_eq(q->event, SLICE("$create_alias")) ||
+         slice_eq(q->event, SLICE("$merge_dangerously")))) {
         return "a cookieless event cannot identify or merge persons";
     }
     if (properties.len > 0) {
@@ -172,6 +174,7 @@ static int remove_inputs(struct capture_batch *b, struct capture_event *ev, stru
     if (text == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for a cookieless event");
     }
+    b->redacted = true;
     ev->ev.text = redact_members(ev->ev.text, names, count, text);
     /* An invalid event may hold them in another form, such as JSON inside a string. */
     for (size_t i = 0; i < count && ev->outcome != CAPTURE_STORED; i++) {
@@ -197,12 +200,18 @@ static int anonymize(struct capture_batch *b, struct store *s, struct hasher *h,
         return 0;
     }
     if (!b->import) { /* an imported event keeps the ID of its own day */
+        capture_read_visitor(b);
         const char *invalid = put_visitor(b, &ev->ev, o.member[MEMBER_PROPERTIES], &h->message);
 
-        if (invalid != NULL) {
-            capture_reject(b, ev, invalid);
-        } else {
+        if (invalid == NULL) {
             r = assign_id(b, s, h, visitor_day(b, o.member[MEMBER_PROPERTIES]), &ev->ev, e);
+        } else if (b->project->cookieless) {
+            capture_reject(b, ev, invalid);
+        } else if (slice_eq(ev->ev.distinct_id, SLICE(POSTHOG_COOKIELESS_ID))) {
+            struct err why;
+
+            (void)err_set(&why, ERR_INVALID_EVENT, "%s", invalid);
+            (void)refusals_report(s, REFUSAL_COOKIELESS, b->project->id, &why);
         }
     }
     r = r != 0 ? r : remove_inputs(b, ev, e);
@@ -210,19 +219,24 @@ static int anonymize(struct capture_batch *b, struct store *s, struct hasher *h,
     return r != 0 ? r : capture_prepare(b, ev, 1, e);
 }
 
-static void report_shared_id(const struct capture_batch *b, struct store *s)
+bool capture_mentions_cookieless(struct slice text)
 {
-    static const struct err why = {
-        .text = "the site sends cookieless events, but the project's cookieless mode is off, so "
-                "they are stored with one ID and with their user agents"};
+    const struct slice flag = SLICE("cookieless_mode");
 
-    for (size_t i = 0; i < b->count; i++) {
-        if (b->event[i].outcome == CAPTURE_STORED &&
-            slice_eq(b->event[i].ev.distinct_id, SLICE(POSTHOG_COOKIELESS_ID))) {
-            (void)refusals_report(s, REFUSAL_COOKIELESS, b->project->id, &why);
-            return;
-        }
+    return text.len > 0 && memmem(text.ptr, text.len, flag.ptr, flag.len) != NULL;
+}
+
+/* A quick test, so that the other events are not read again. */
+static bool may_be_cookieless(const struct capture_batch *b, const struct capture_event *ev)
+{
+    if (b->project->cookieless) {
+        return true;
     }
+    if (ev->outcome != CAPTURE_STORED || b->dialect == CAPTURE_POSTHOG_V1) {
+        return capture_mentions_cookieless(ev->ev.text);
+    }
+    return slice_eq(ev->ev.distinct_id, SLICE(POSTHOG_COOKIELESS_ID)) ||
+           slice_starts(ev->ev.distinct_id, SLICE(ID_PREFIX));
 }
 
 int capture_apply_cookieless(struct capture_batch *b, struct store *s, struct err *e)
@@ -231,15 +245,12 @@ int capture_apply_cookieless(struct capture_batch *b, struct store *s, struct er
     struct hasher h = {0};
     int r = 0;
 
-    if (!b->project->cookieless && posthog && !b->import) {
-        report_shared_id(b, s);
-    }
-    if (!b->project->cookieless || !(posthog || b->import)) {
+    if (!posthog && !b->import) {
         return 0;
     }
     b->arena.limit_bytes = 0; /* what follows is bounded by one copy and one ID for each event */
     for (size_t i = 0; r == 0 && i < b->count; i++) {
-        r = anonymize(b, s, &h, &b->event[i], e);
+        r = may_be_cookieless(b, &b->event[i]) ? anonymize(b, s, &h, &b->event[i], e) : 0;
     }
     explicit_bzero(h.key, sizeof h.key);
     buf_free(&h.message);

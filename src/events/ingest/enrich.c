@@ -349,6 +349,7 @@ int capture_enrich(struct capture_batch *b, struct err *e)
         (b->dialect != CAPTURE_POSTHOG && b->dialect != CAPTURE_POSTHOG_V1)) {
         return 0;
     }
+    capture_read_visitor(b);
     b->arena.limit_bytes = 0; /* each copy is reserved from the budget of bodies instead */
     for (size_t i = 0; memory && i < b->count; i++) {
         memory = b->event[i].outcome != CAPTURE_STORED || enrich_event(&n, b, &b->event[i].ev);

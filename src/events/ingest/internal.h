@@ -119,7 +119,9 @@ struct capture_batch {
     char salvaged_key[KEY_TEXT_MAX]; /* memory for `token` if the body could not be parsed */
     /* For cookieless mode and enrichment only; empty if unknown. */
     char client_address[HTTP_ADDRESS_MAX], client_country[COUNTRY_CODE_SIZE];
-    struct { /* the valid lines of an import that are not events */
+    bool visitor_read;
+    bool redacted; /* cookieless.c has rewritten a text */
+    struct {       /* the valid lines of an import that are not events */
         struct import_person *list;
         size_t count, ids, changed, erased;
     } persons;
@@ -272,13 +274,15 @@ void capture_start_backlog(struct capture *c);
 int capture_await_backlog(struct capture_batch *b, struct store *s, int64_t through_id,
                           struct err *e) MUST_CHECK;
 
-/* visitor.c: called when the request arrives, since a beacon's connection may close soon. */
+/* visitor.c: fills client_address and client_country, once. Any thread. */
 void capture_read_visitor(struct capture_batch *b);
 
 /* enrich.c: once, when the project is known. Changes the texts of valid events. */
 int capture_enrich(struct capture_batch *b, struct err *e) MUST_CHECK;
 
-/* cookieless.c: inside the job, once, before anything is stored. Changes IDs and texts, and may
+/* cookieless.c: whether a text that may be invalid has the flag of a cookieless event. */
+bool capture_mentions_cookieless(struct slice text);
+/* Inside the job, once, before anything is stored. Changes IDs and texts, and may
  * reject events. */
 int capture_apply_cookieless(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
 

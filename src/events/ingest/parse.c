@@ -1,7 +1,7 @@
 /* parse: from a request to a batch of parsed events, the same for every dialect.
  *
- *   head (query, Content-Encoding) -> decode.c -> json_event_check -> the dialect's parser
- *   -> finish.c
+ *   head (query, Content-Encoding) -> decode.c -> mask.c -> json_event_check
+ *   -> the dialect's parser -> finish.c
  *
  * small.c decides where a small body is parsed. A large one goes to a worker, which sees the batch
  * and nothing else. Memory: a large body reserves four times its size beforehand; what decoding and
@@ -12,6 +12,7 @@
  * A body that ended early never gets here (the front: cases C52). */
 #include "base/ensure.h"
 #include "events/ingest/internal.h"
+#include "events/ingest/mask.h"
 #include "events/ingest/salvage.h"
 #include "os/os.h"
 #include "json/tolerant.h"
@@ -59,6 +60,10 @@ void capture_parse(struct capture_batch *b)
     if (b->code == 0) {
         arena_init(&b->arena, b->decoded.json.len * ARENA_GROWTH + ARENA_SLACK);
         json = b->decoded.json;
+        if (!b->import && b->dialect != CAPTURE_NATIVE) {
+            /* The text is the request's own. A refused body is kept too, so this comes first. */
+            mask_tokens((char *)(uintptr_t)json.ptr, json.len);
+        }
         b->code = b->import ? 0 : check_json(b, &json);
     }
     if (b->code == ERR_JSON_DEPTH) {
@@ -147,7 +152,6 @@ void capture_start(struct capture *c, struct http_request *req, const struct cap
                                          kind->single && kind->dialect != CAPTURE_POSTHOG
                                              ? c->options.single_bytes_max
                                              : c->options.decoded_bytes_max};
-    capture_read_visitor(b);
     b->code = capture_read_head(b, &b->e);
     if (b->code != 0) {
         capture_answer(b, b->code, &b->e);

@@ -9,7 +9,7 @@ int capture_prepare(struct capture_batch *b, struct capture_event *events, size_
                     struct err *e)
 {
     /* Otherwise the texts are pieces of the body, which has been checked. */
-    bool rewritten = b->import || b->project->enrich || b->project->cookieless;
+    bool rewritten = b->import || b->project->enrich || b->redacted;
     struct event_parts parts = {0};
     bool memory = true;
 

@@ -91,7 +91,8 @@ void capture_record_refusal(const struct capture_batch *b, int code, const char 
     }
     struct slice body = body_of(b);
     /* Addresses cannot be removed reliably from a body that was not parsed. */
-    size_t kept = project->cookieless ? 0 : bytes_to_keep(body.len, status);
+    bool personal = project->cookieless || capture_mentions_cookieless(body);
+    size_t kept = personal ? 0 : bytes_to_keep(body.len, status);
     struct refusal *r = malloc(sizeof *r + kept);
     char note[80] = "";
     if (r == NULL) {

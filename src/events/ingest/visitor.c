@@ -27,9 +27,11 @@ void capture_read_visitor(struct capture_batch *b)
     struct slice value;
     unsigned count = 0;
 
-    if (b->c->control == NULL || !control_any_reads_visitors(b->c->control)) {
+    /* A resubmitted batch is carried by an operator's request. */
+    if (b->visitor_read || b->finished != NULL) {
         return;
     }
+    b->visitor_read = true;
     read_address(b);
     if (o->country_header[0] != '\0' && http_header(b->req, o->country_header, &value, &count) &&
         count == 1 && http_peer_is(b->req, &o->proxies)) {

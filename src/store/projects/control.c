@@ -217,7 +217,6 @@ static int take_project(struct control_snapshot *c, struct sqlite3_stmt *st, str
                           .cookieless = sqlite3_column_int(st, 7) != 0,
                           .cookieless_visitor_day = sqlite3_column_int(st, 8) != 0,
                           .enrich = sqlite3_column_int(st, 9) != 0};
-    c->any_reads_visitors |= p->cookieless || p->enrich;
     r = take_text(p->name, sizeof p->name, db_column(st, 1), e);
     if (r == 0) {
         r = take_text(p->title, sizeof p->title, db_column(st, 2), e);
@@ -456,11 +455,6 @@ const struct project *control_project_by_id(const struct control *c, int64_t id)
         }
     }
     return NULL;
-}
-
-bool control_any_reads_visitors(const struct control *c)
-{
-    return c->now.any_reads_visitors;
 }
 
 bool control_takes_artifacts(const struct control *c, int64_t project)

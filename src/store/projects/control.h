@@ -122,8 +122,6 @@ void control_unlock(struct control *c);
 /* NULL: no such project (or key). Pointers are valid until the next turn. */
 const struct project *control_project(const struct control *c, struct slice name);
 const struct project *control_project_by_id(const struct control *c, int64_t id);
-/* Whether a project needs the visitor's address or country. */
-bool control_any_reads_visitors(const struct control *c);
 /* There is such a project and it has a destination for artifacts. */
 bool control_takes_artifacts(const struct control *c, int64_t project);
 /* An upload to it must declare its checksum: true unless the project says otherwise. */

@@ -24,7 +24,6 @@ struct control_snapshot {
     size_t key_count;
     uint32_t *slot; /* position + 1 of valid keys by hash; 0: free */
     size_t slot_count;
-    bool any_reads_visitors;
 };
 
 /* Changes of one turn whose snapshots are kept: as many as a turn has jobs. */

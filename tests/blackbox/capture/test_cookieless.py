@@ -55,21 +55,28 @@ def test_the_id_is_a_keyed_hash_of_every_input(shared):
     assert normal["distinct_id"] == "member"
 
 
-def test_cookieless_events_without_the_mode_are_reported_until_it_is_on(shared):
-    project, other = shared.project(), shared.project()
-    command = "`tallyman project set ID --cookieless`"
+def test_without_the_mode_cookieless_events_get_their_ids_too(shared):
+    project = shared.project()
+    other = {"$ip": "203.0.113.78", "$timezone_offset": -840}
+    project.batch([visit(), visit(other), visit(event="$identify"), visit({"$ip": None, "$raw_user_agent": None})],
+                  {"X-Forwarded-For": ADDRESS, "User-Agent": AGENT})
+    assert project.batch([visit(event="")]).json["rejected"] == 1
+    assert shared.post("/e", json.dumps({"api_key": project.token, **visit()}).encode()[:-1]).status == 400
+    wait_for(lambda: len(project.rejected()) == 2, "the refusal")
+    first, second, *others = rows = project.rows()
+    for row in (first, *others):
+        check_id(shared.server, row)
+    check_id(shared.server, second, (other["$ip"], HOST, AGENT, EXTRA), minutes_behind=-840)
+    assert [text for text in (ADDRESS, AGENT, EXTRA) if text in json.dumps([rows, project.rejected()])] == []
+    assert shared.call("GET", f"{project.api}/status").json["problems"] == []
 
-    def problems(of):
-        return [(p["code"], command in p["remedy"]) for p in shared.call("GET", f"{of.api}/status").json["problems"]]
 
-    ordinary = {"event": "$pageview", "distinct_id": "member"}
-    no_inputs = dict.fromkeys(INPUTS)  # another test searches this server's files for them
-    project.batch([ordinary, visit(no_inputs)])
-    other.batch([ordinary, visit(no_inputs, event="")])
-    assert (problems(project), problems(other)) == ([("project_not_cookieless", True)], [])
-    shared.server.cli("project", "set", project.name, "--cookieless", check=0)
-    project.batch([visit()])
-    assert problems(project) == []
+def test_without_the_mode_an_event_that_lacks_an_input_is_kept_and_reported(shared):
+    project = shared.project()
+    project.batch([visit({"$host": None})])
+    [problem] = shared.call("GET", f"{project.api}/status").json["problems"]
+    assert (problem["code"], problem["detail"]) == ("project_not_cookieless", "a cookieless event needs $host")
+    assert project.row()["distinct_id"] == "$posthog_cookieless" and AGENT not in json.dumps(project.row())
 
 
 def test_hosts_of_one_registrable_domain_share_an_id(shared):
@@ -103,15 +110,16 @@ def test_the_request_supplies_a_missing_address_and_agent(shared):
     check_id(shared.server, project.row())
 
 
-def test_the_v1_option(shared):
-    project, when = cookieless(shared), "2025-01-01T00:00:00Z"
+@pytest.mark.parametrize("mode, identify", [(True, "drop"), (False, "ok")])
+def test_the_v1_option(shared, mode, identify):
+    project, when = cookieless(shared) if mode else shared.project(), "2025-01-01T00:00:00Z"
     common = {"timestamp": when, "properties": INPUTS, "options": {"cookieless_mode": True}}
     batch = [{"event": name, "uuid": str(uuid.uuid4()), **common} for name in ("seen", "$identify")]
     response = shared.post("/i/v1/analytics/events", {"created_at": when, "batch": batch}, {
         "Authorization": f"Bearer {project.token}", "PostHog-Sdk-Info": "test/1", "PostHog-Attempt": "1",
         "PostHog-Request-Id": str(uuid.uuid4()), "PostHog-Request-Timestamp": when})
-    assert [result["result"] for result in response.json["results"].values()] == ["ok", "drop"]
-    check_id(shared.server, project.row())
+    assert [result["result"] for result in response.json["results"].values()] == ["ok", identify]
+    check_id(shared.server, project.rows()[0])
 
 
 def test_personal_inputs_are_stored_nowhere(shared):
@@ -157,4 +165,4 @@ def test_keys_and_the_setting_survive_a_kill_and_old_keys_expire():
         before, after, off = project.rows()
         check_id(server, before)
         check_id(server, after)
-        assert (off["distinct_id"], json.loads(off["properties"])) == ("$posthog_cookieless", visit()["properties"])
+        check_id(server, off)

@@ -207,7 +207,7 @@ def test_the_traffic_report_warns_for_each_period_with_merged_cookieless_visitor
     name = server.sites[-1].name
     report = reports_of(server, view("$posthog_cookieless", at(2)), view("ann", at(3)))
     server.cli("project", "set", name, "--cookieless", check=0)
-    assert "--cookieless" in report("traffic")["hint"]
+    assert "count as one" in report("traffic")["hint"]
     assert report("traffic", **{"from": "2025-05-03"})["hint"] is None
 
 
