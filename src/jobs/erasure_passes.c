@@ -20,9 +20,10 @@
 #include "store/replication/takeover.h"
 #include "store/shrink.h"
 
-#define GATHER_NS  (30 * NS_PER_S) /* at most, for erasures that are still being hidden */
-#define FILL_BYTES (256 << 10)
-#define SUBJECT    "physical pass"
+#define GATHER_NS            (30 * NS_PER_S) /* at most, for erasures that are still being hidden */
+#define FILL_BYTES           (256 << 10)
+#define LIFETIME_POLL_MS_MAX 10000
+#define SUBJECT              "physical pass"
 
 static const struct erasure_steps in_passes = {ERASURE_ROWS, ERASURE_DATABASE};
 static const struct erasure_steps after_passes = {ERASURE_LIFETIME, ERASURE_LIFETIME};
@@ -377,7 +378,11 @@ int erasure_passes_step(struct job *job, struct err *e)
     }
     r = r != 0 ? r : user_erasure_next(job->db, after_passes, 0, &t.x, e);
     if (r == 0 && t.x.id != 0) {
+        int64_t age_ms = (int64_t)os_clock_real_ms() - t.x.requested_ms;
+
         wait_ms = advance(&t, ERASURE_LIFETIME, &stalled, &failure);
+        /* A wait of minutes needs no query every second. */
+        wait_ms = MAX(wait_ms, (uint64_t)MIN(MAX(age_ms / 60, 0), LIFETIME_POLL_MS_MAX));
     }
     t = (struct task){.job = job, .all = all};
     r = r != 0 ? r : find_turn(&t, e);

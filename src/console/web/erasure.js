@@ -29,7 +29,7 @@ const TONES = {
   blocked: 'bad',
 };
 
-const HIDDEN_STEPS = ['replaced_rows', 'replaced_parts', 'free_pages', 'database'];
+const HIDDEN_STEPS = ['replaced_rows', 'replaced_parts', 'free_pages', 'database', 'done'];
 
 /** @param {string} project */
 const erasuresPath = (project) => `${projectPath(project)}/user-erasures`;
@@ -81,7 +81,9 @@ export const erasureReport = (signal, project, id) =>
           h(
             'p',
             { role: 'status' },
-            'The person is hidden from all queries. You can close this page: the server goes on to remove the bytes, which can take minutes.',
+            'The person is hidden from all queries.',
+            erasure.state !== 'done' &&
+              ' You can close this page: the server goes on to remove the bytes, which can take minutes.',
           ),
         facts({
           Step: erasure.state !== 'done' && words(erasure.step),

@@ -1,18 +1,20 @@
 """Real replicas of which one, or all, cannot keep up; and what the status says of them."""
 import contextlib
 import itertools
+import subprocess
 import threading
 
 import pytest
 from both_engines import EAGER
 from clickhouse_relay import Relay
+from conftest import BINARY
 from export_client import ENV, now, server_flags
 from mutation_client import TABLE
 from person_client import event
 from real_replicas import RealReplicas
 from replica_kit import NEEDS_REPLICAS, connect, replicas_fixture  # noqa: F401
 from shard_site import remove_old_parts_soon, retry_now, run_verify
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = NEEDS_REPLICAS
 
@@ -73,6 +75,19 @@ def test_a_balancer_that_sends_every_first_sync_to_the_lagging_replica_is_overco
     assert site.rows("event") == [{"event": "corrected"}]
 
 
+def erase_until_it_waits(site, user):
+    """Stops `person erase` once it waits for a replica, and returns what it has said."""
+    log = site.server.data.parent / "erase.log"
+    with open(log, "w") as errors, subprocess.Popen(
+            [BINARY, "person", "erase", site.name, user, "--yes", "--timeout", str(HANG_SECONDS),
+             "--data", site.server.data], stdin=subprocess.DEVNULL, stderr=errors) as command:
+        try:
+            wait_for(lambda: "not every replica" in log.read_text(), log.read_text)
+        finally:
+            command.kill()
+    return log.read_text()
+
+
 @pytest.mark.parametrize("table", [TABLE, pytest.param("tallyman.persons_v1", marks=pytest.mark.slow)])
 def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas, table):
     site = connect(make_server, replicas)
@@ -85,7 +100,7 @@ def test_a_physical_erasure_waits_for_a_lagging_replica(make_server, replicas, t
         erasure = site.call("erase-user", "user-erasures", 202, {"user": "ann"})
         wait_for(lambda: "not every replica" in site.problems().get("erasure_stalled", ""), site.problems)
         assert "status 0" not in site.problems()["erasure_stalled"]
-        said = site.cli("erase", "bob", "--yes", "--timeout", "5", check=1).stderr
+        said = erase_until_it_waits(site, "bob")
         assert "the user is hidden from all queries" in said and replicas[2].name in said
         replicas[1].sync()
         current = f"SELECT count() FROM {TABLE} FINAL WHERE is_deleted = 0"

@@ -134,7 +134,7 @@ def test_a_physical_erasure_reaches_cold_parts(site, bucket):
     assert objects_with_user()
     site.sql(insert_old("other", 5, "2025-01-01"))
     site.wait_cold()
-    other_days = "SELECT name FROM system.parts WHERE active AND table = 'events_v2' AND partition LIKE '202501%'"
+    other_days = f"SELECT DISTINCT _part FROM {TABLE} WHERE project = 'other'"
     parts = site.sql(other_days)
     report = site.server.cli("person", "erase", site.name, user, "--yes", check=0).stdout
     assert parts and site.sql(other_days) == parts
