@@ -262,7 +262,7 @@ int backup_remove_surplus(struct backup *b, struct err *e) MUST_CHECK;
 void backup_explain_space(const struct backup *b, struct err *e);
 
 /* ---- backup_dir.c: the place ---- */
-/* Makes or checks dir, takes its lock, reads the last backup, removes what an interrupted run left. */
+/* Makes or checks dir, takes its lock, reads the last backup, and removes leftovers. */
 int backup_begin(struct backup *b, const char *dir, struct err *e) MUST_CHECK;
 /* Makes the new tree and begins its list. */
 int backup_make_tree(struct backup *b, struct err *e) MUST_CHECK;

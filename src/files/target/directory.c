@@ -20,8 +20,8 @@
  * asked again by the next send; file systems that lose a name that way take no more writes.
  *
  * Answers (verdicts): a fault of the destination, or of reading the local file, is RETRY: an absent
- * directory or disk, no space, EIO, no permission. Local bytes that are missing or different, and another
- * file under a remote name, are PARKED: time does not mend them. */
+ * directory or disk, no space, EIO, no permission. Local bytes that are missing or different, and
+ * another file under a remote name, are PARKED: time does not mend them. */
 #include "files/target/directory.h"
 
 #include <errno.h>

@@ -30,7 +30,8 @@ def wait_absent(world, file):
 
 
 @pytest.mark.parametrize("kind", ["ext4", "xfs"])
-@pytest.mark.parametrize("names", [["", ""], ["backups", "backups"], ["monday", "tuesday"]], ids=["top", "below", "dated"])
+@pytest.mark.parametrize("names", [["", ""], ["backups", "backups"], ["monday", "tuesday"]],
+                         ids=["top", "below", "dated"])
 def test_a_backup_needs_its_disk(mounts, server, workdir, kind, names):  # noqa: F811
     below = mounts.mount(workdir / "below", mounts.image("below", kind))
     image = mounts.image("disk", kind)

@@ -45,7 +45,8 @@ def not_ready(server):
     return response.status == 503 and response.json
 
 
-@pytest.mark.parametrize("name, change", [("tallyman.sqlite", replace), ("tallyman.sqlite-wal", os.unlink), ("", replace)])
+@pytest.mark.parametrize("name, change",
+                         [("tallyman.sqlite", replace), ("tallyman.sqlite-wal", os.unlink), ("", replace)])
 @pytest.mark.parametrize("repeated", [False, True])
 def test_capture_stops(server, name, change, repeated):
     client = Client(server)
@@ -55,7 +56,8 @@ def test_capture_stops(server, name, change, repeated):
     assert CAUSE in not_ready(server)["detail"]
 
 
-@pytest.mark.parametrize("name, change", [("journal/tail.ndjson", replace), ("journal/tail.ndjson", os.unlink), ("", replace)])
+@pytest.mark.parametrize("name, change",
+                         [("journal/tail.ndjson", replace), ("journal/tail.ndjson", os.unlink), ("", replace)])
 @pytest.mark.parametrize("next_batch", ["a", "b"])
 def test_appends_stop(server, name, change, next_batch):
     assert server.append(batch("a")).status == 200
@@ -106,9 +108,10 @@ def test_a_deleted_wal_loses_nothing(server, end):
 @pytest.mark.parametrize("length", [200_000, 300_000], ids=["receipt", "offset"])
 def test_an_upload_into_a_replaced_file_fails(server, workdir, length):
     (workdir / "out").mkdir()
-    server.cli("project", "create", "files", "--directory", workdir / "out", "--no-require-checksum", "--no-require-key", check=0)
-    location = server.request("POST", "/files/?project=files", b"", {**TUS, "Upload-Length": str(length)}).headers["location"]
-    path = server.data / "uploads" / location[-32:]
+    server.cli("project", "create", "files", "--directory", workdir / "out", "--no-require-checksum",
+               "--no-require-key", check=0)
+    created = server.request("POST", "/files/?project=files", b"", {**TUS, "Upload-Length": str(length)})
+    path = server.data / "uploads" / created.headers["location"][-32:]
 
     def pieces():
         yield bytes(190_000)
@@ -116,7 +119,8 @@ def test_an_upload_into_a_replaced_file_fails(server, workdir, length):
         replace(path)
         yield bytes(10_000)
 
-    response = server.request("PATCH", f"/files/{path.name}", pieces(), {**BODY, "Upload-Offset": "0", "Content-Length": "200000"})
+    headers = {**BODY, "Upload-Offset": "0", "Content-Length": "200000"}
+    response = server.request("PATCH", f"/files/{path.name}", pieces(), headers)
     assert response.status >= 500 and not any((server.data / "receipts").glob("*.json"))
 
 
