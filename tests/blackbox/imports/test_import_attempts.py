@@ -52,7 +52,8 @@ def test_each_attempt_has_its_own_repeatable_ids(client):
     for case in cases:
         for attempt in ([], ["--attempt", "2"], ["--attempt", "zweiter Versuch ü"]):
             totals, messages = load(client, *case, *attempt, "--yes")
-            assert totals == (1, 0, 0) and ("deleted events return" in messages) == bool(attempt) and "Undo" not in messages
+            assert totals == (1, 0, 0) and "Undo" not in messages
+            assert ("deleted events return" in messages) == bool(attempt)
         totals, messages = load(client, *case, "--attempt", "2", "--timezone", "Asia/Seoul")
         assert totals == (0, 1, 0) and "Undo an import" in messages
     assert load(client, line(distinct_id="") + "{]\n", "--attempt", "2", check=4)[0] == (0, 0, 2)

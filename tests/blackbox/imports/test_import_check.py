@@ -131,7 +131,8 @@ def twice(record, **changes):
 POSTHOG = {"uuid": ONE_UUID, "event": "e", "distinct_id": "u", "timestamp": LOCAL, "properties": "{}"}
 EXPORTS = {
     "PostHog": twice({**POSTHOG, "elements_chain": ""}, _inserted_at=LOCAL),
-    "PostHog CSV": "uuid,event,distinct_id,timestamp,properties,elements_chain\n" + f"{ONE_UUID},e,u,{LOCAL},{{}},\n" * 2,
+    "PostHog CSV": "uuid,event,distinct_id,timestamp,properties,elements_chain\n" +
+                   f"{ONE_UUID},e,u,{LOCAL},{{}},\n" * 2,
     "Segment": twice({"type": "page", "userId": "u", "messageId": "m", "timestamp": LOCAL, "receivedAt": AT},
                      receivedAt="2024-01-31T12:00:05Z"),
     "Segment without IDs": twice({"type": "page", "userId": "u", "receivedAt": AT}),
