@@ -10,6 +10,7 @@
 #include "cli/data_directory.h"
 #include "cluster/membership.h"
 #include "config/config.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "files/package/recheck.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -157,11 +158,76 @@ static int run(struct command *c)
     return r == ERR_LOCKED ? command_run(c) : code;
 }
 
-/* The server searches the whole table before it responds. */
+/* ---- sinks adopt ---- */
+
+static int preview_code = EXIT_DONE;
+
+static int ask_server(const struct command *c, const char *operation,
+                      struct client_answer *response)
+{
+    struct command question = {.op = operation_find(operation), .target = c->target};
+
+    return command_send(&question, response);
+}
+
+/* Prints the status's counts of what adopting deletes. False if it has none. */
+static bool explain_removals(struct command *c, struct slice status)
+{
+    struct slice list = SLICE("[]"), problem;
+    bool any = false;
+
+    (void)json_member(status, SLICE("problems"), &list);
+    for (struct json_iter it = json_iter_array(list); json_next_element(&it, &problem);) {
+        struct slice remedy = api_text(problem, "remedy");
+        struct slice project = api_text(problem, "subject"), detail = api_text(problem, "detail");
+
+        if (slice_eq(remedy, slice_cstr(adoption_remedy)) ||
+            (slice_eq(remedy, slice_cstr(decision_remedy)) && command_has(c, "reviewed"))) {
+            output_error(c->target.verb, "deletes in project %.*s: %.*s", (int)project.len,
+                         project.ptr, (int)detail.len, detail.ptr);
+            any = true;
+        }
+    }
+    return any;
+}
+
+static void explain_adopt(struct command *c, bool confirmed)
+{
+    struct client_answer sinks = {0}, check = {0}, status = {0};
+
+    /* The server searches the whole table before it responds. */
+    c->target.timeout_s = c->target.timeout_s == CLIENT_TIMEOUT_S ? 86400 : c->target.timeout_s;
+    if (confirmed) { /* the response has the counts */
+        return;
+    }
+    preview_code = ask_server(c, "get-sinks", &sinks);
+    if (preview_code == EXIT_DONE) {
+        struct slice table = api_text(buf_slice(&sinks.body), "table");
+        struct command once = {.target = c->target};
+
+        table = table.len != 0 ? table : SLICE("the embedded engine's table");
+        output_error(c->target.verb,
+                     "applies this server's deletions, erasures and retentions to %.*s",
+                     (int)table.len, table.ptr);
+        once.target.retry_s = 0;
+        bool counted = ask_server(&once, "check-engine", &check) == EXIT_DONE;
+        preview_code = ask_server(c, "get-status", &status);
+        if (preview_code == EXIT_DONE && !counted) {
+            output_error(c->target.verb, "could not count what that deletes; if delivery is "
+                                         "blocked, run `tallyman sinks pause` and try again");
+        } else if (preview_code == EXIT_DONE && !explain_removals(c, buf_slice(&status.body))) {
+            output_error(c->target.verb, "the status lists nothing that waits for this");
+        }
+    }
+    client_answer_free(&sinks);
+    client_answer_free(&check);
+    client_answer_free(&status);
+}
+
+/* A confirmation without the table's name is not enough. */
 static int run_adopt(struct command *c)
 {
-    c->target.timeout_s = c->target.timeout_s == CLIENT_TIMEOUT_S ? 86400 : c->target.timeout_s;
-    return command_run(c);
+    return preview_code == EXIT_DONE ? command_run(c) : preview_code;
 }
 
 const struct command_style sinks_styles[] = {
@@ -172,8 +238,9 @@ const struct command_style sinks_styles[] = {
              "with other\nfiles but no data is refused with exit code 1.\n"},
     {"resume-sinks", .run = run, .print = print_resumed},
     {"wait-for-sinks", .print = print_state},
-    {"adopt-clickhouse-table", .run = run_adopt, .print = print_adopted,
+    {"adopt-clickhouse-table", .explain = explain_adopt, .run = run_adopt, .print = print_adopted,
      .help =
          "A missing table is created. Events that were already delivered are not sent again.\n"
-         "Recorded deletions, erasures and retentions then apply to it; the command lists them.\n"},
+         "Recorded deletions, erasures and retentions then apply to it. The command counts what\n"
+         "they will delete, and asks for confirmation.\n"},
     {0}};

@@ -12,6 +12,7 @@
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/clickhouse/shards.h"
+#include "events/schema/events_schema.h"
 #include "files/package/recheck.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -38,6 +39,21 @@ static int show_state(struct call *call, struct err *e)
         jw_time(call->out, "since", (int64_t)p.since_ms);
     }
     return 0;
+}
+
+static int show_sinks(struct call *call, struct err *e)
+{
+    const struct clickhouse_options *target = call->m->clickhouse;
+
+    if (target != NULL && !target->embedded) {
+        buf_printf(&call->scratch, "%s." EVENTS_TABLE,
+                   target->database != NULL ? target->database : EVENTS_DATABASE);
+        for (unsigned i = 0; i < shard_count(target); i++) {
+            buf_printf(&call->scratch, "%s%s", i != 0 ? ", " : " at ", shard_at(target, i)->url);
+        }
+        jw_text(call->out, "table", buf_slice(&call->scratch));
+    }
+    return show_state(call, e);
 }
 
 /* Two at once would write the same temporary file. */
@@ -208,6 +224,8 @@ static const struct field output[] = {
     FIELD(BOOL, "paused", "Whether all deliveries are paused"),
     FIELD(TEXT, "reason", "Why they are paused", .optional = true),
     FIELD(TIME, "since", "When they were paused", .optional = true, .nullable = true),
+    FIELD(TEXT, "table", "On showing, the name and URL of an external ClickHouse table",
+          .optional = true),
     FIELD(OBJECTS, "held_deletions", "On resuming, the project deletions that wait for review",
           .optional = true),
     FIELD(OBJECTS, "removals", "On adopting, what will be deleted in each project",
@@ -220,7 +238,7 @@ const struct operation sinks_operations[] = {
     {.id = "get-sinks", .summary = "Show whether deliveries are paused",
      .method = HTTP_GET, .path = "/api/v1/sinks", .status = 200, .command = "sinks show",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
-     .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE, .output = output, .reply = show_state},
+     .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE, .output = output, .reply = show_sinks},
     {.id = "pause-sinks", .summary = "Pause the delivery of events and files",
      .method = HTTP_POST, .path = "/api/v1/sinks/pause", .status = 200, .command = "sinks pause",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
@@ -240,7 +258,7 @@ const struct operation sinks_operations[] = {
      .state_size = sizeof(struct err), .work = change_file, .reply = apply_change},
     {.id = "adopt-clickhouse-table", .summary = "Deliver to and delete from this ClickHouse table",
      .method = HTTP_POST, .path = "/api/v1/sinks/adopt", .status = 202, .command = "sinks adopt",
-     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,
      .flags = OPERATION_HIDDEN | OPERATION_IDEMPOTENT | OPERATION_SLOW_WORK, .output = output,
      .input = FIELDS(
          QUERY_FIELD(BOOL, "reviewed", "Also delete the events that the status lists as uncertain",

@@ -123,7 +123,11 @@ def test_requests_wait_in_a_new_table_until_it_is_adopted(start, clickhouse):
     assert "sinks adopt" in server.cli("project", "delete", "shop", "--yes", "--wait", "90", check=1).stdout
     wait_for(lambda: "fay" in users(clickhouse, "eu"))
     assert users(clickhouse, "eu") == ["ann", "bob", "cat", "eve", "fay"]
-    listed = server.cli("sinks", "adopt", check=0).stdout
+    asked = server.cli("sinks", "adopt", check=2).stderr
+    assert f"to eu.events_v2 at {clickhouse.url}" in asked and "add --yes" in asked
+    assert "project shop: 1 events" in asked and "project blog: 2 deleted or erased events" in asked
+    assert users(clickhouse, "eu") == ["ann", "bob", "cat", "eve", "fay"] and set(reviews(server)) == {"shop", "blog"}
+    listed = server.cli("sinks", "adopt", "--yes", check=0).stdout
     assert "project shop: 1 events" in listed and "project blog: 2 deleted or erased events" in listed
     server.settle()
     assert users(clickhouse, "eu") == ["eve", "fay"] and blog.problems() == {}
@@ -156,10 +160,11 @@ def test_a_deletion_without_an_id_bound_waits_for_a_decision(start, clickhouse, 
     edit_database(server, "UPDATE project_deletions SET purged_below = 0")
     move(server, "misspelt")
     move(server, "tallyman")
-    assert "will delete" not in server.cli("sinks", "adopt", check=0).stdout
+    assert "will delete" not in server.cli("sinks", "adopt", "--yes", check=0).stdout
     server.settle()
     assert users(clickhouse) == ["ann"] and "uncertain" in reviews(server)[site.name]
-    server.cli("sinks", "adopt", decision, check=0)
+    assert ("deletes in project" in server.cli("sinks", "adopt", decision, check=2).stderr) == (left == [])
+    server.cli("sinks", "adopt", "--yes", decision, check=0)
     server.settle()
     assert users(clickhouse) == left and reviews(server) == {}
 
@@ -175,7 +180,11 @@ def test_delivery_stops_once_any_connection_finds_another_table(start, clickhous
     site.send(event("cat"))
     wait_for(lambda: "blocked" in str(site.problems()) or "cat" in users(clickhouse))
     assert users(clickhouse) == ["ann", "bob"] and site.delivery()["pending"] == 1
-    assert "1 deleted or erased events" in server.cli("sinks", "adopt", check=0).stdout
+    assert "could not count" in server.cli("sinks", "adopt", check=2).stderr
+    with site.paused():
+        asked = server.cli("sinks", "adopt", check=2).stderr
+        assert "1 deleted or erased events" in asked, asked
+    assert "1 deleted or erased events" in server.cli("sinks", "adopt", "--yes", check=0).stdout
     server.settle()
     assert users(clickhouse) == ["bob", "cat"]
 

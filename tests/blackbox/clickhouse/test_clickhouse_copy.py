@@ -48,7 +48,7 @@ def source(engine, clickhouse):
                    f"randomString(1000) FROM numbers({count})")
 
     engine.sql(f"TRUNCATE TABLE {TABLE}")
-    engine.cli("sinks", "adopt", check=0)
+    engine.cli("sinks", "adopt", "--yes", check=0)
     engine.cli("sinks", "resume", check=0)
     engine.fill = fill
     return engine
@@ -310,6 +310,6 @@ def test_only_a_complete_final_copy_allows_the_move(make_server, clickhouse):
     client.capture()
     client.settle()
     assert len(client.rows()) == 2
-    for command in "pause", "adopt":
-        client.server.cli("sinks", command, check=0)
+    client.server.cli("sinks", "pause", check=0)
+    client.server.cli("sinks", "adopt", "--yes", check=0)
     assert "clickhouse_url is not set" in refusal(client.server)

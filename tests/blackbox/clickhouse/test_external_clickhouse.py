@@ -92,7 +92,7 @@ def test_a_replaced_server_blocks_delivery_until_it_is_adopted(world, second):
     world.put("demo", 50)
     wait_error(world, "tallyman sinks adopt")
     assert second.sql(f"EXISTS {TABLE}") == "0"
-    world.server.cli("sinks", "adopt", check=0)
+    world.server.cli("sinks", "adopt", "--yes", check=0)
     world.drained()
     world.check()
     assert "lacks 5 of the events" in world.server.cli("wait", check=1).stderr

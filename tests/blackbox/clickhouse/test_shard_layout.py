@@ -196,7 +196,7 @@ def test_a_shard_with_another_table_is_blocked_until_it_is_adopted(start):
     assert "shard 2" in site.failure("POST", "query", COUNT)
     wait_for(lambda: site.stored(first) & set(uuids(during)))
     assert site.delivery()["pending"] > 0 and second.physical() == 0
-    site.server.cli("sinks", "adopt", check=0)
+    site.server.cli("sinks", "adopt", "--yes", check=0)
     assert f"lacks {len(before) - len(kept)} of the events" in site.server.cli("wait", check=1).stderr
     site.server.cli("engine", "accept-loss", "--yes", check=0)
     site.server.settle()

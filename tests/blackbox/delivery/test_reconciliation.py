@@ -202,7 +202,7 @@ def test_a_later_project_of_the_same_id_keeps_its_rows_after_the_clock_is_set_ba
     if history == "upgrade":
         server.settle()
         assert "1 events" in site.problems()["deletion_needs_review"] and len(visible(site)) == 2
-        server.cli("sinks", "adopt", "--reviewed", check=0)
+        server.cli("sinks", "adopt", "--yes", "--reviewed", check=0)
     check_clean(site)
     assert visible(site) == uuids(later)
     assert column(server, "SELECT DISTINCT distinct_id FROM tallyman.person_ids_v1") == ["new"]

@@ -149,7 +149,7 @@ def test_a_restored_project_does_not_read_a_later_project_of_its_id(make_server,
         shop.server.cli("sinks", "resume", check=0)
         deliver(shop, 1, "restored")
         assert query(shop, key).status == 503
-        shop.server.cli("sinks", "adopt", check=0)
+        shop.server.cli("sinks", "adopt", "--yes", check=0)
         wait_for(lambda: problems(shop) == [("engine_events_lost", shop.name)])  # those from before the deletion
         shop.server.cli("engine", "accept-loss", "--yes", check=0)
         assert problems(shop) == []

@@ -118,7 +118,7 @@ def test_an_erasure_without_an_id_bound_waits_for_a_decision(server, decision, k
     attach(parts)
     wait_for(lambda: "need a review" in server.cli("wait", "--timeout", "1", check=1).stderr)
     assert "1 events" in site.problems()["deletion_needs_review"] and len(visible(site)) == 1
-    server.cli("sinks", "adopt", decision, check=0)
+    server.cli("sinks", "adopt", "--yes", decision, check=0)
     server.cli("engine", "check", check=0)
     server.settle()
     assert len(visible(site)) == kept and site.problems() == {}

@@ -63,7 +63,7 @@ def test_a_table_with_the_operators_changes_is_migrated(engine):
         with client.paused():
             assert run_all(server, printed()) == []
             if engine == "external":
-                server.cli("sinks", "adopt", check=0)
+                server.cli("sinks", "adopt", "--yes", check=0)
         wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
         assert len(before) == 3 and client.rows() == before and tables(server) == ["events_v2"]
         assert server.sql(f"SELECT count() FROM {TABLE} WHERE is_deleted").strip() == "1"
@@ -119,7 +119,7 @@ def test_a_forgotten_adoption_is_named(make_server, clickhouse):
 
     advice = "if all its statements succeeded, run tallyman sinks adopt"
     wait_for(lambda: {advice in detail for detail in details()} == {True}, details)
-    server.cli("sinks", "adopt", check=0)
+    server.cli("sinks", "adopt", "--yes", check=0)
     server.settle()
     wait_for(lambda: not details(), details)
     assert len(client.rows()) == 4
