@@ -182,6 +182,8 @@ SUITES = {
     "readers": pytest("tests/blackbox/clickhouse/test_readers.py", "-m", "not slow"),
     "clickhouse copy": pytest("tests/blackbox/clickhouse/test_clickhouse_copy.py", "-k", "differences"),
     "real replicas": pytest("tests/blackbox/clickhouse/test_real_replicas.py", "-k", "dies_during_an_insert and event"),
+    "empty replica": pytest("tests/blackbox/clickhouse/test_replicated_clickhouse.py", "-k", "empty_server"),
+    "unreplicated table": pytest("tests/blackbox/clickhouse/test_replica_replacement.py", "-k", "unreplicated"),
     "replicas": pytest("tests/blackbox/clickhouse/test_replicated_clickhouse.py"),
     "isolation": pytest("tests/blackbox/engine/test_engine_isolation.py", "-k", "at_the_same_time"),
     # ---- artifacts ----
@@ -1694,6 +1696,14 @@ MUTANTS = [
       # The periodic probe would sometimes come first, and hide the fault.
       ("src/events/reconcile/reconcile.c", "s->target->adoption->changes +=", "s->target->adoption->changes += 0 &&")],
      ["replaced table"]),
+    ("table-beside-replicas", "events go to an unreplicated table that was created on an empty replica",
+     [("src/events/clickhouse/replica_survey.c", "survey->found_events = (v->expected & EVENTS_BIT) != 0;", "")],
+     ["empty replica"]),
+    ("persons-into-an-unreplicated-table", "changes to persons reach one replica alone",
+     [("src/events/clickhouse/clickhouse_sync.c", "return !replica_survey_suspects(sync->c) ||", "return true ||")],
+     ["unreplicated table"]),
+    ("erasure-beside-an-unreplicated-table", "a physical erasure is done while one replica keeps the profile",
+     [("src/events/clickhouse/script.c", "script_fail(s, finding);", "")], ["unreplicated table"]),
     ("wait-without-a-count", "wait succeeds although ClickHouse has lost events",
      [("src/api/operations/wait.c", "reconcile_soon(RECONCILE_CHANGES);", "")], ["reconciliation"]),
     ("migration-trusts-its-copy", "a copy that differs replaces the events",

@@ -227,8 +227,8 @@ static int confirm_on_replicas(struct job *job, const struct deletion *deletion,
     struct script *s = job->clickhouse;
     int r = replica_wait_begin(wait, s, deletion->request.reason == REMOVAL_ERASURE, e);
 
-    if (r != 0) {
-        return r;
+    if (r != 0 || !script_require_replicated(s)) {
+        return r != 0 ? r : script_error(s, "", e);
     }
     for (const char *const *table = deletion->tables; r == 0 && *table != NULL; table++) {
         struct buf condition;

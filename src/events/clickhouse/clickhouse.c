@@ -161,18 +161,28 @@ static void execute_once(struct clickhouse *c, const char *query, struct slice b
     buf_free(&full);
 }
 
+/* Picks the replica for an insert that has none. */
+static void execute_on_replica(struct clickhouse *c, const char *query, struct slice body,
+                               size_t count, const atomic_bool *cancel, struct buf *output,
+                               struct sink_result *r)
+{
+    bool any_replica = c->replicated && count != 0 && c->session[0] == '\0';
+    if (!any_replica || clickhouse_pick_for_insert(c, cancel, r)) {
+        execute_once(c, query, body, count, cancel, output, r);
+    }
+    if (any_replica) {
+        c->session[0] = '\0';
+    }
+    if (any_replica && (r->code == CODE_UNKNOWN_TABLE || r->code == CODE_UNKNOWN_DATABASE)) {
+        replica_survey_suspect(c);
+    }
+}
+
 void clickhouse_execute(struct clickhouse *c, const char *query, struct slice body, size_t count,
                         const atomic_bool *cancel, struct buf *output, struct sink_result *r)
 {
     bool was_adopted = c->adopted;
-    bool any_replica = c->replicated && count != 0 && c->session[0] == '\0';
-    if (any_replica) {
-        clickhouse_pick_for_insert(c, cancel);
-    }
-    execute_once(c, query, body, count, cancel, output, r);
-    if (any_replica) {
-        c->session[0] = '\0';
-    }
+    execute_on_replica(c, query, body, count, cancel, output, r);
     /* Sessions also end after an idle minute and at a restart, which are not failures. */
     if ((r->code == CODE_SESSION_NOT_FOUND || r->code == CODE_SESSION_IS_LOCKED) &&
         clickhouse_recheck_table(c, cancel, r)) {
@@ -181,7 +191,7 @@ void clickhouse_execute(struct clickhouse *c, const char *query, struct slice bo
         } else if (c->replicated && count == 0) { /* a read needs a replica that has caught up */
             *r = (struct sink_result){.verdict = SINK_RETRY, .text = "the replica was not reached"};
         } else {
-            execute_once(c, query, body, count, cancel, output, r);
+            execute_on_replica(c, query, body, count, cancel, output, r);
         }
     }
 }

@@ -63,34 +63,69 @@ static void put_create(struct buf *sql, const struct object *o)
                o->name[0] != '\0' ? "." : "", o->name);
 }
 
-/* The definition has "MergeTree(" and ends with settings. The path has no {shard}, so every server
- * of the cluster holds all rows. The events' path is the same for a new table and a migrated one,
- * and differs from that of a table in UUID order. */
+/* Where the tables are in Keeper. The path has no {shard}, so every server of the cluster holds all
+ * rows. */
+static void put_keeper_path(struct buf *sql, const struct ddl_options *options)
+{
+    buf_printf(sql, "/clickhouse/tables/%s", options->database);
+    if (options->shard > 1) {
+        buf_printf(sql, "-%u", options->shard);
+    }
+}
+
+/* The definition has "MergeTree(" and ends with settings. The events' path is the same for a new
+ * table and a migrated one, and differs from that of a table in UUID order. */
 static void put_replicated(struct buf *sql, const char *table, const char *definition,
                            const struct ddl_options *options)
 {
-    char shard[16] = "";
     const char *engine = strstr(definition, "ENGINE = ") + strlen("ENGINE = ");
     const char *arguments = strchr(engine, '(') + 1;
 
-    if (options->shard > 1) {
-        (void)snprintf(shard, sizeof shard, "-%u", options->shard);
-    }
-    buf_printf(sql,
-               "%.*sReplicated%.*s'/clickhouse/tables/%s%s/%s%s', '{replica}'%s%s, "
-               "min_compressed_bytes_to_fsync_after_fetch = 1",
-               (int)(engine - definition), definition, (int)(arguments - engine), engine,
-               options->database, shard, table, strcmp(table, EVENTS_TABLE) == 0 ? "_sorted" : "",
-               arguments[0] == ')' ? "" : ", ", arguments);
+    buf_printf(sql, "%.*sReplicated%.*s'", (int)(engine - definition), definition,
+               (int)(arguments - engine), engine);
+    put_keeper_path(sql, options);
+    buf_printf(sql, "/%s%s', '{replica}'%s%s, min_compressed_bytes_to_fsync_after_fetch = 1", table,
+               strcmp(table, EVENTS_TABLE) == 0 ? "_sorted" : "", arguments[0] == ')' ? "" : ", ",
+               arguments);
     if (strcmp(table, SESSIONS_TABLE) == 0) { /* its job may insert the same rows again */
         buf_put_cstr(sql, ", replicated_deduplication_window = 0");
     }
 }
 
+/* Puts each statement on one line. */
+static void put_lines(struct buf *sql, const char *statements, const struct sql_value *values)
+{
+    struct buf text = {0};
+
+    sql_expand(&text, statements, &(struct sql_scope){clickhouse_ddl_sql, values, NULL});
+    buf_put_char(&text, '\n');
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.ptr[i] != '\n' || text.ptr[i - 1] == ';') {
+            buf_put_char(sql, text.ptr[i]);
+        } else if (text.ptr[i - 1] != '\n') {
+            buf_put_char(sql, ' ');
+        }
+    }
+    sql->failed |= text.failed;
+    buf_free(&text);
+}
+
+static void put_keeper_check(struct buf *sql, const struct ddl_options *options)
+{
+    struct buf path = {0}, cluster = {0};
+
+    put_keeper_path(&path, options);
+    statement_put_string(&cluster, slice_cstr(options->cluster));
+    put_lines(sql, "{{refuse another cluster}}",
+              SQL_VALUES({"path", .text = &path}, {"cluster", .text = &cluster}));
+    buf_free(&path);
+    buf_free(&cluster);
+}
+
 static void put_migration(struct buf *sql, const struct ddl_options *options,
                           const struct buf *on_cluster)
 {
-    struct buf definition = {0}, text = {0};
+    struct buf definition = {0};
     const struct sql_value *values = SQL_VALUES(
         {"on cluster", .text = on_cluster}, {"definition", .text = &definition},
         {"comment", .sql = PRINTED_COMMENT},
@@ -102,18 +137,8 @@ static void put_migration(struct buf *sql, const struct ddl_options *options,
     } else {
         buf_put_cstr(&definition, TIME_ORDER_DEFINITION);
     }
-    sql_expand(&text, "{{migration}}", &(struct sql_scope){clickhouse_ddl_sql, values, NULL});
-    buf_put_char(&text, '\n');
-    for (size_t i = 0; i < text.len; i++) { /* one line for each statement */
-        if (text.ptr[i] != '\n' || text.ptr[i - 1] == ';') {
-            buf_put_char(sql, text.ptr[i]);
-        } else if (text.ptr[i - 1] != '\n') {
-            buf_put_char(sql, ' ');
-        }
-    }
-    sql->failed |= text.failed;
+    put_lines(sql, "{{migration}}", values);
     buf_free(&definition);
-    buf_free(&text);
 }
 
 void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options)
@@ -123,6 +148,7 @@ void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options)
     if (options->cluster[0] != '\0') {
         buf_put_cstr(&on_cluster, " ON CLUSTER ");
         statement_put_string(&on_cluster, slice_cstr(options->cluster));
+        put_keeper_check(&sql, options);
     }
     if (options->migrate) {
         put_migration(&sql, options, &on_cluster);
@@ -196,7 +222,7 @@ enum detached_parts clickhouse_detached_parts(struct script *s, const char *tabl
     return script_column(s, "n") != 0 ? DETACHED_SOME : DETACHED_NONE;
 }
 
-bool clickhouse_create_missing(struct script *s, bool columns)
+static bool create_missing(struct script *s, bool columns)
 {
     enum occasion occasion = columns ? OPTIONAL : ALWAYS;
     struct sink_result refusal = {0};
@@ -219,5 +245,14 @@ bool clickhouse_create_missing(struct script *s, bool columns)
     if (!complete && !s->failed && refusal.code != 0) {
         s->result = refusal;
     }
+    return complete;
+}
+
+bool clickhouse_create_missing(struct script *s, bool columns)
+{
+    enum replica_choice replica = script_stay_on_replica(s);
+    bool complete = create_missing(s, columns);
+
+    s->replica = replica;
     return complete;
 }

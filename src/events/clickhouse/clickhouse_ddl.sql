@@ -1,4 +1,12 @@
--- The statements of `tallyman clickhouse ddl --migrate`. Only the end of a statement may end a line with a semicolon.
+-- The statements of `tallyman clickhouse ddl`. Only the end of a statement may end a line with a semicolon.
+
+-- The paths lack the cluster's name, so a second cluster on the same Keeper would get replicas of the first one's
+-- tables. They cannot gain it: a new replica of existing tables would then stand alone.
+-- name: refuse another cluster
+SELECT throwIf(count() > 0, 'Keeper lists a replica of these tables that is not in this cluster. If another cluster
+has them, choose another --database. If that replica is retired, run SYSTEM DROP REPLICA')
+FROM system.zookeeper WHERE path = '{{path}}/persons_v1/replicas'
+AND name NOT IN (SELECT substitution FROM clusterAllReplicas({{cluster}}, system.macros) WHERE macro = 'replica');
 
 -- A TTL must not remove rows from one table before the comparison. The tombstones are copied because FINAL leaves
 -- them out.

@@ -25,6 +25,7 @@ struct clickhouse {
     bool adopted;                    /* at the last check */
     unsigned changes;                /* of struct adoption, before that check */
     bool replicated;                 /* reads must wait for the replica */
+    bool needs_cluster;              /* and so only `clickhouse ddl` may create tables */
     bool has_own_quorum;             /* the user's profile sets insert_quorum */
     bool has_deduplicate_insert;     /* the setting; known only for replicated tables */
     unsigned timeout_ms;             /* 0: the default */
@@ -75,6 +76,8 @@ void clickhouse_new_session(struct clickhouse *c);
 
 /* ---- clickhouse_replicas.c ---- */
 bool clickhouse_is_insert(struct slice sql);
+/* Whether it would give one server a table that stores rows, or a view that feeds one. */
+bool clickhouse_creates_table(struct slice sql);
 /* Appends the URL parameters of every insert into a replicated table. */
 void clickhouse_put_replicated_insert(const struct clickhouse *c, struct buf *query);
 /* clickhouse_post, repeated until a load balancer picks the server that has the request's session.
@@ -83,11 +86,37 @@ int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct s
                                const atomic_bool *cancel, struct net_answer *a,
                                struct err *e) MUST_CHECK;
 
+/* ---- replica_survey.c ---- */
+enum survey_need {
+    SURVEY_ROUTINE, /* if it is due, and an earlier one has found replicated tables */
+    SURVEY_FIRST,   /* if it is due; waits for the first */
+    SURVEY_FRESH    /* unless one has just found a replicated events_v2 */
+};
+/* False, with *r, if a survey reached no server. */
+bool replica_survey_update(struct clickhouse *c, enum survey_need need, const atomic_bool *cancel,
+                           struct sink_result *r);
+/* For when an unreplicated events_v2 has passed the check. */
+void replica_survey_forget(struct clickhouse *c);
+/* Whether the latest survey has found a server that replicates events_v2. */
+bool replica_survey_found_events(const struct clickhouse *c);
+/* Whether a server may be incomplete. The second makes it so until the next survey. */
+bool replica_survey_suspects(const struct clickhouse *c);
+void replica_survey_suspect(const struct clickhouse *c);
+/* Whether a complete server replicates this table. */
+bool replica_survey_expects(const struct clickhouse *c, struct slice table);
+/* True, with its name and tables, if a replica has an unreplicated table. */
+bool replica_survey_unreplicated(const struct clickhouse_options *target, char *out, size_t size);
+/* Sets c->session to one on a complete server, or to none if no table is replicated. False, with
+ * *r, if it reaches no such server. */
+bool replica_survey_pick(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r);
+
 /* ---- clickhouse_sync.c ---- */
 bool clickhouse_needs_sync(struct slice sql);
-/* Sets c->session if a sync has lately found a replica that would refuse the insert. */
-void clickhouse_pick_for_insert(struct clickhouse *c, const atomic_bool *cancel);
-/* If `sql` reads tables, waits until one replica has all their rows, and sets c->session. */
+/* Sets c->session if a replica may be incomplete, or a sync has lately found one that would refuse
+ * the insert. False, with *r, if it must not be sent. */
+bool clickhouse_pick_for_insert(struct clickhouse *c, const atomic_bool *cancel,
+                                struct sink_result *r);
+/* Sets c->session to a replica. If `sql` reads tables, waits until that has all their rows. */
 bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, enum replica_choice choice,
                              const atomic_bool *cancel, struct sink_result *r);
 

@@ -5,6 +5,8 @@
 
 #define SESSION_TRIES   32
 #define SESSION_WAIT_MS 20
+#define TRIES_AT_ONCE   6
+#define STAGGER_MS      10
 
 bool clickhouse_is_insert(struct slice sql)
 {
@@ -12,6 +14,15 @@ bool clickhouse_is_insert(struct slice sql)
     struct sql_token first = sql_next(&reader);
 
     return sql_is_word(&first, "INSERT");
+}
+
+bool clickhouse_creates_table(struct slice sql)
+{
+    struct sql_reader reader = {sql};
+    struct sql_token first = sql_next(&reader), second = sql_next(&reader);
+
+    return sql_is_word(&first, "CREATE") &&
+           (sql_is_word(&second, "TABLE") || sql_is_word(&second, "MATERIALIZED"));
 }
 
 /* A replica that takes a retry for a duplicate stores nothing, and reports success even if the only
@@ -48,6 +59,8 @@ int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct s
             return r;
         }
         net_answer_free(a);
-        (void)os_poll(NULL, 0, code == CODE_SESSION_IS_LOCKED ? SESSION_WAIT_MS : 0);
+        /* Threads that retry in step would each meet the same server of a round robin. */
+        int stagger_ms = tries > TRIES_AT_ONCE ? (int)(os_clock_mono_ns() / 1000 % STAGGER_MS) : 0;
+        (void)os_poll(NULL, 0, code == CODE_SESSION_IS_LOCKED ? SESSION_WAIT_MS : stagger_ms);
     }
 }

@@ -138,31 +138,41 @@ static void avoid_server(struct sync *sync)
     clickhouse_reconnect(sync->c);
 }
 
-/* Leaves a session on a replica that is not avoided, or none. */
-static void pick_server(struct sync *sync)
+/* Leaves no session, unless some replica may be incomplete. False as replica_survey_pick. */
+static bool pick_any(struct sync *sync)
+{
+    sync->c->session[0] = '\0';
+    return !replica_survey_suspects(sync->c) || replica_survey_pick(sync->c, sync->cancel, sync->r);
+}
+
+/* The same, but tries to leave a session on a replica that is not avoided. */
+static bool pick_server(struct sync *sync)
 {
     const struct lag *lag = &lags[shard_index(&sync->c->to)];
 
-    sync->c->session[0] = '\0';
     for (int picks = 0; picks < PICKS_MAX && now_ms() < lag->until_ms; picks++) {
+        if (!pick_any(sync)) {
+            return false;
+        }
         uint64_t server = ask_server(sync);
 
         if (server != 0 && server != lag->avoided) {
-            return;
+            return true;
         }
-        sync->c->session[0] = '\0';
         clickhouse_reconnect(sync->c);
         if (server == 0) {
-            return;
+            break;
         }
     }
+    return pick_any(sync);
 }
 
-void clickhouse_pick_for_insert(struct clickhouse *c, const atomic_bool *cancel)
+bool clickhouse_pick_for_insert(struct clickhouse *c, const atomic_bool *cancel,
+                                struct sink_result *r)
 {
-    if (lags[shard_index(&c->to)].refuses_inserts) {
-        pick_server(&(struct sync){.c = c, .cancel = cancel});
-    }
+    struct sync sync = {.c = c, .cancel = cancel, .r = r};
+
+    return lags[shard_index(&c->to)].refuses_inserts ? pick_server(&sync) : pick_any(&sync);
 }
 
 /* ---- syncing ---- */
@@ -185,7 +195,8 @@ static bool sync_table(struct sync *sync, unsigned limit_ms)
     }
     net_answer_free(&a);
     /* That code means that the table is not replicated. */
-    if (r->code == CODE_BAD_ARGUMENTS && !slice_eq(sync->table, SLICE(EVENTS_TABLE))) {
+    if (r->code == CODE_BAD_ARGUMENTS && !slice_eq(sync->table, SLICE(EVENTS_TABLE)) &&
+        !replica_survey_expects(sync->c, sync->table)) {
         return true;
     }
     r->prepare = true;
@@ -198,6 +209,16 @@ static bool is_unavailable(int code)
 {
     return code == 0 || code == CODE_SESSION_NOT_FOUND || code == CODE_SESSION_IS_LOCKED ||
            code == CODE_TABLE_IS_READ_ONLY || code == CODE_KEEPER_EXCEPTION || code == CODE_ABORTED;
+}
+
+/* Whether the latest sync has failed on a table that the other replicas have. */
+static bool is_incomplete(const struct sync *sync)
+{
+    int code = sync->r->code;
+
+    return (code == CODE_UNKNOWN_TABLE || code == CODE_UNKNOWN_DATABASE ||
+            code == CODE_BAD_ARGUMENTS) &&
+           replica_survey_expects(sync->c, sync->table);
 }
 
 /* Syncs all the statement's tables on one replica. */
@@ -219,6 +240,10 @@ static enum attempt attempt(struct sync *sync, uint64_t limit_ms)
         }
         if (sync_table(sync, (unsigned)(until_ms - at_ms))) {
             continue;
+        }
+        if (is_incomplete(sync)) {
+            replica_survey_suspect(sync->c);
+            return UNAVAILABLE;
         }
         int code = sync->r->code;
         bool timed_out = code == CODE_TIMEOUT || (code == 0 && now_ms() >= until_ms);
@@ -272,8 +297,8 @@ static bool sync_any(struct sync *sync)
     enum attempt outcome;
 
     do {
-        pick_server(sync);
-        outcome = attempt(sync, MIN(limit_ms, patience_ms - waited_ms));
+        outcome =
+            pick_server(sync) ? attempt(sync, MIN(limit_ms, patience_ms - waited_ms)) : UNAVAILABLE;
         waited_ms = now_ms() - began_ms;
         if (outcome == SYNCED || outcome == REFUSED) {
             break;
@@ -309,7 +334,7 @@ bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, enum replic
     struct sync sync = {.c = c, .sql = sql, .cancel = cancel, .r = r};
 
     if (!clickhouse_needs_sync(sql)) {
-        return true;
+        return c->session[0] != '\0' || replica_survey_pick(c, cancel, r);
     }
     if (choice == REPLICA_SAME_AT_ONCE) {
         return sync_same(&sync, AT_ONCE_MS);

@@ -3,7 +3,8 @@
  * CREATE ... IF NOT EXISTS never alters a table, and may be denied where an operator created it, so
  * only the check that follows counts. It validates the definition (clickhouse_definition.c) and
  * compares the table with the one used before (clickhouse_identity.c). Once a table is known, none
- * is created: its absence means that events were lost or that this is another server.
+ * is created: its absence means that events were lost or that this is another server. Nor is one
+ * created or accepted while another server behind the address replicates it (replica_survey.c).
  *
  * The check opens a ClickHouse session, which exists on that server alone. Requests for a table
  * that is not replicated require the session, so any other server behind the same address refuses
@@ -18,7 +19,10 @@
 #include "events/clickhouse/shard_views.h"
 #include "events/schema/views.h"
 #include "os/os.h"
+#include "json/field.h"
 #include "json/read.h"
+
+#define DESCRIBE_TRIES 16 /* in search of a server that replicates the table */
 
 #define QUOTED_NAME(name, definition) "'" name "', "
 #define FROM_COLUMNS \
@@ -55,12 +59,14 @@ static bool run(struct clickhouse *c, const char *label, const char *sql, const 
     struct err e = {.text = "out of memory"};
     clickhouse_put_query(c, &query, slice_cstr(sql));
     fixed_settings_put(&query, FOR_TABLE_CHECK, c->to.embedded);
-    if (sql == describe_sql && c->session[0] != '\0') {
+    if ((sql == describe_sql || c->replicated) && c->session[0] != '\0') {
         net_put_query(&query, "session_id", slice_cstr(c->session));
+        buf_put_cstr(&query, sql == describe_sql ? "" : "&session_check=1");
     }
     buf_put_char(&query, '\0');
-    int outcome = query.failed ? ERR_NO_MEMORY
-                               : clickhouse_post(c, query.ptr, (struct slice){0}, cancel, &a, &e);
+    int outcome = query.failed
+                      ? ERR_NO_MEMORY
+                      : clickhouse_post_to_session(c, query.ptr, (struct slice){0}, cancel, &a, &e);
     clickhouse_drop_ddl_output(&a, slice_cstr(sql));
     clickhouse_take_output(&a, output);
     clickhouse_judge(outcome, &a, &e, 0, r);
@@ -144,6 +150,35 @@ static bool describe(struct clickhouse *c, const atomic_bool *cancel, struct buf
     return r->verdict == SINK_DELIVERED;
 }
 
+static bool shows_replicated(const struct buf *description)
+{
+    return description->len != 0 && clickhouse_is_replicated(buf_slice(description));
+}
+
+/* Describes the table. If it `searches`, that is the replicated one if any server has one. */
+static bool find_table(struct clickhouse *c, bool searches, const atomic_bool *cancel,
+                       struct buf *description, struct sink_result *r)
+{
+    if (!describe(c, cancel, description, r)) {
+        return false;
+    }
+    if (shows_replicated(description)) {
+        return replica_survey_update(c, SURVEY_FIRST, cancel, r);
+    }
+    if (!searches) {
+        return true;
+    }
+    replica_survey_suspect(c);
+    bool responded = replica_survey_update(c, SURVEY_FRESH, cancel, r);
+    for (int tries = 0; responded && tries < DESCRIBE_TRIES && replica_survey_found_events(c) &&
+                        !shows_replicated(description);
+         tries++) {
+        clickhouse_reconnect(c);
+        responded = describe(c, cancel, description, r);
+    }
+    return responded;
+}
+
 /* The printed migration cannot name the table that it replaces, so only the server is compared. */
 static bool is_migrated(struct slice description, const char *known)
 {
@@ -190,10 +225,13 @@ static void check_description(struct clickhouse *c, struct slice description, co
     }
     c->wrote_nothing = false;
     c->replicated = replicated;
+    c->needs_cluster = slice_starts(json_raw_or_empty(description, "engine"), SLICE("Replicated"));
     c->has_own_quorum = json_member(description, SLICE("quorum"), &quorum) &&
                         !slice_eq(quorum, SLICE("\"0\"")) && !slice_eq(quorum, SLICE("\"1\""));
     if (replicated) {
         c->session[0] = '\0';
+    } else {
+        replica_survey_forget(c);
     }
     clickhouse_check_definition(description, r);
     /* A full disk must not stop delivery, which is what frees space. The next check tries again. */
@@ -213,17 +251,28 @@ static void check(struct clickhouse *c, const atomic_bool *cancel, struct buf *d
         clickhouse_block(r, "cannot be identified: %s", e.text);
         return;
     }
-    if (known[0] == '\0') {
-        if (c->to.adoption != NULL && describe(c, cancel, description, r) &&
-            description->len == 0) {
+    c->replicated = false;
+    bool was_replicated = strcmp(known, IDENTITY_REPLICATED) == 0;
+    if (!find_table(c, was_replicated || known[0] == '\0', cancel, description, r)) {
+        return;
+    }
+    bool has_replicas = was_replicated || (known[0] == '\0' && replica_survey_found_events(c));
+    bool creates = known[0] == '\0' && !has_replicas && description->len == 0;
+    if (creates) {
+        if (c->to.adoption != NULL) {
             c->to.adoption->was_missing[shard_index(&c->to)] = true;
         }
         create_table(c, cancel, &created);
     }
     if (created.verdict != SINK_DELIVERED && created.code == 0) {
         *r = created; /* ClickHouse was not reached */
-    } else if (!describe(c, cancel, description, r)) {
+    } else if (creates && !describe(c, cancel, description, r)) {
         return;
+    } else if (has_replicas && c->saw_summary && !shows_replicated(description)) {
+        clickhouse_block(r,
+                         "is replicated, but the server that responds %s; see "
+                         "docs/operations/clickhouse-replicas.md",
+                         description->len == 0 ? "lacks it" : "has an unreplicated one");
     } else if (description->len != 0 && json_type_of(buf_slice(description)) == JSON_OBJECT) {
         bool is_new = c->to.adoption != NULL && c->to.adoption->was_missing[shard_index(&c->to)] &&
                       statement_number(buf_slice(description), "rows") == 0;
@@ -308,11 +357,10 @@ bool clickhouse_inspect_table(struct clickhouse *c, const atomic_bool *cancel,
                               struct sink_result *r)
 {
     struct buf description = {0};
-    bool responded = describe(c, cancel, &description, r);
+    bool responded = find_table(c, replica_survey_found_events(c), cancel, &description, r);
     c->adopted =
         responded && description.len != 0 && clickhouse_would_adopt(c, buf_slice(&description));
-    c->replicated =
-        responded && description.len != 0 && clickhouse_is_replicated(buf_slice(&description));
+    c->replicated = responded && shows_replicated(&description);
     c->session[0] = '\0';
     buf_free(&description);
     return responded;
@@ -373,8 +421,14 @@ void clickhouse_check_table(struct clickhouse *c, const atomic_bool *cancel, str
     if (!clickhouse_recheck_table(c, cancel, r)) {
         return;
     }
+    if (c->replicated && !replica_survey_pick(c, cancel, r)) {
+        return;
+    }
     create_view(c, cancel);
     bool harmless = c->replicated && r->text[0] == '\0' && warn_about_replication(c, cancel, r);
+    if (c->replicated) {
+        c->session[0] = '\0';
+    }
     clickhouse_subject(c, subject);
     if (r->text[0] == '\0' || harmless) {
         problem_clear(&unsafe, subject);

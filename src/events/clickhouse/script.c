@@ -81,11 +81,32 @@ struct insert {
     bool into_events;
 };
 
+/* False, and the script fails, if earlier statements or this one are for an unreplicated table. */
+static bool suits_replicas(struct script *s)
+{
+    if (s->unreplicated) {
+        s->unreplicated = false;
+        script_fail(s, "the table has changed");
+    } else if (s->connection->needs_cluster && clickhouse_creates_table(buf_slice(&s->sql))) {
+        script_fail(s, "a table is missing beside the replicated " EVENTS_TABLE
+                       "; run the output of `tallyman clickhouse ddl`");
+    }
+    return !s->failed;
+}
+
 static void execute(struct script *s, const struct insert *insert)
 {
     struct clickhouse *c = s->connection;
     struct buf query = {0}, body = {0};
 
+    if (c->replicated && !suits_replicas(s)) {
+        return;
+    }
+    s->unreplicated |= s->table_verified && !c->replicated && !spans_shards(s->target);
+    if (s->job != NULL && s->replica == REPLICA_ANY && !s->target->embedded &&
+        !spans_shards(s->target)) {
+        (void)replica_survey_update(c, SURVEY_ROUTINE, s->cancel, &(struct sink_result){0});
+    }
     if (spans_shards(s->target) && clickhouse_needs_sync(buf_slice(&s->sql)) &&
         !await_confirmed_parts(s)) {
         return;
@@ -259,7 +280,7 @@ bool script_visit(struct script *s, unsigned index, bool wanted)
 
     if (count > 1) {
         disconnect(s);
-        s->replicated = false;
+        s->replicated = s->unreplicated = false;
         s->target = visits ? shard_at(s->target, index) : s->target->shards->all;
     }
     return visits;
@@ -316,6 +337,7 @@ static bool shard_is_adopted(struct script *s)
     s->failed = true;
     s->unreachable = s->result.code == 0;
     clickhouse_name_shard(s->target->shard, &s->result);
+    disconnect(s); /* a failed check leaves a session that no server has */
     return false;
 }
 
@@ -426,6 +448,29 @@ void script_keep_replica(struct script *s, const char *tables)
         script_run(s, "SELECT 1 AS n FROM %s LIMIT 0", tables)) {
         s->replica = REPLICA_SAME;
     }
+}
+
+enum replica_choice script_stay_on_replica(struct script *s)
+{
+    enum replica_choice before = s->replica;
+
+    if (before == REPLICA_ANY) {
+        if (s->connection != NULL && s->connection->replicated) {
+            s->connection->session[0] = '\0';
+        }
+        s->replica = REPLICA_SAME;
+    }
+    return before;
+}
+
+bool script_require_replicated(struct script *s)
+{
+    char finding[sizeof s->result.text];
+
+    if (replica_survey_unreplicated(s->target, finding, sizeof finding)) {
+        script_fail(s, finding);
+    }
+    return !s->failed;
 }
 
 void script_await_replicas(struct script *s, const char *table)

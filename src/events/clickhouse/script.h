@@ -62,6 +62,7 @@ struct script {
     struct arena arguments;
     bool table_verified; /* on this connection; if false, the next statement checks it */
     bool replicated;     /* some statement has found events_v2 to be */
+    bool unreplicated;   /* some has found it not to be, so the next one on a replica fails */
 };
 
 /* Sends s->sql. */
@@ -97,6 +98,11 @@ void script_unlock(pthread_rwlock_t *lock);
 /* Finds a replica that has all rows of `tables`, a list for FROM, and keeps the following
  * statements there. Does nothing unless an earlier statement has found the tables replicated. */
 void script_keep_replica(struct script *s, const char *tables);
+/* Keeps the following statements on one replica, as those must that act on what system.tables
+ * lists. Returns the value that s->replica must get back. */
+enum replica_choice script_stay_on_replica(struct script *s);
+/* Fails the script if a replica has an unreplicated table, which no mutation would reach. */
+bool script_require_replicated(struct script *s);
 /* Waits until every replica has the table's parts and has run its mutations. After 30 seconds,
  * the script fails with REPLICAS_UNFINISHED. */
 void script_await_replicas(struct script *s, const char *table);

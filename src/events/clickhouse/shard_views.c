@@ -168,6 +168,7 @@ void shard_views_update(struct script *s)
     }
     shard_indexes_enable(s);
     s->outer = true;
+    enum replica_choice replica = script_stay_on_replica(s);
     uint64_t states = read_states(s);
     mutex_lock(&lock);
     for (size_t i = 0; i < OBJECT_COUNT && !s->failed; i++) {
@@ -177,6 +178,7 @@ void shard_views_update(struct script *s)
         }
     }
     mutex_unlock(&lock);
+    s->replica = replica;
     s->outer = false;
 }
 

@@ -24,9 +24,9 @@ FROM system.tables
 WHERE database = 'tallyman' AND name IN ('events_v2', 'persons_v1', 'person_ids_v1')
 
 -- Replicas of one table can have different UUIDs. The guard sets a comment after damage.
--- Releases before 0.10.0 could lose persons on replicas. They lack the suffix, so an upgrade sends all persons again.
+-- Releases up to 0.10.0 could lose persons on replicas. They lack this suffix, so an upgrade sends all persons again.
 -- name: identity
-if(is_replicated, concat(engine_full, ' complete'), concat(toString(uuid), comment))
+if(is_replicated, concat(engine_full, ' on every replica'), concat(toString(uuid), comment))
 
 -- ---- SQLite ----
 

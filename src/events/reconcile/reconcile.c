@@ -229,6 +229,10 @@ static int save_position(struct pass *p, struct compared_table table, bool may_l
     int64_t deletion = p->deletions.latest;
     int r = p->moved ? pass_commit(p, "{{extend open losses}}", NULL, e) : 0;
 
+    /* Replicas start at different times, and meeting the newest again is no restart. */
+    if (p->deletions.replicated && !p->moved) {
+        p->started_s = MAX(p->started_s, p->before.started_s);
+    }
     /* A mutation explains shortfalls until a pass has begun after its end. */
     if (p->deletions.running) {
         deletion = MIN(p->before.deletion, deletion - 1);

@@ -19,6 +19,9 @@ SQL_FILE(query_table_job_sql, "src/events/table/query_table_job.sql");
 #define UNFINISHED                                                                 \
     "the output of `tallyman clickhouse ddl --migrate` has not finished, and has " \
     "left " SORTED_TABLE " or " REPLACED_TABLE "; compare it with " EVENTS_TABLE ", and drop it"
+#define ON_A_REPLICA                                        \
+    "a replica has it; compare it there with " EVENTS_TABLE \
+    ", and drop it and its view " NEXT_TABLE "_feed"
 #define LISTED_MUTATION_MIN UINT64_C(1000000000000000)
 #define REPLACE_EVENTS_VIEW "CREATE OR REPLACE VIEW q.events%s AS " EXTERNAL_EVENTS
 
@@ -146,7 +149,9 @@ static void drop_leftovers(struct script *s, const struct catalog *c, bool needs
     } else {
         query_table_note_kept(t, RETIRED_TABLE, NULL);
     }
-    if (c->next && !needs_next) {
+    if (c->next && t->needs_cluster) { /* the comparison and the DROP could reach two servers */
+        query_table_note_kept(t, NEXT_TABLE, ON_A_REPLICA);
+    } else if (c->next && !needs_next) {
         migration_drop(s, NEXT_TABLE, "", COMPARE_FIRST);
     } else {
         query_table_note_kept(t, NEXT_TABLE, NULL);

@@ -82,7 +82,10 @@ def test_the_upgrade_sends_all_persons_again_once(make_server, replicas):
         return [json.loads(row["properties"]) for row in Persons.view(client, "persons")]
 
     # A replica that started later than any seen so far looks like a restart, after which all persons are sent too.
-    oldest, _, newest = sorted(replicas, key=lambda each: each.sql("SELECT toUnixTimestamp(now()) - uptime()"))
+    oldest, _, newest = replicas
+    wait_for(lambda: int(oldest.sql("SELECT uptime()")) > 3)
+    newest.restart()
+    replicas.heal()
     with replicas.only(newest):
         client = connect(make_server, replicas)
         client.send(event("ann", set={"plan": "paid"}))
@@ -91,8 +94,9 @@ def test_the_upgrade_sends_all_persons_again_once(make_server, replicas):
                                    "WHERE database = 'tallyman' AND name IN ('persons_v1', 'person_ids_v1')")
         assert restart_without_persons(f"UPDATE meta SET value = {released} WHERE name = 'persons_target'") == [
             {"plan": "paid"}]
-    with replicas.only(oldest):
-        assert restart_without_persons() == []
+    for each in oldest, newest:  # Meeting the newest again is no restart.
+        with replicas.only(each):
+            assert restart_without_persons() == []
 
 
 def test_session_rows_need_a_quorum_too(make_server, replicas):

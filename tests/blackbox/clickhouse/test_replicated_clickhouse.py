@@ -16,6 +16,7 @@ replica = simulated_replica.replica
 
 pytestmark = pytest.mark.integration
 
+TABLES = "SHOW TABLES FROM tallyman"
 REPLICATION = r" ON CLUSTER 'main'|Replicated|'/clickhouse/[^']*', '{replica}'(, )?"
 
 
@@ -47,6 +48,44 @@ def test_readers_add_no_unreplicated_tables(make_server, replica):
                                 "--clickhouse-readers", "file"))
     assert "reader is missing" in client.request("POST", "query", {"sql": "SELECT 1"}).json["message"]
     assert replica.sql("EXISTS us.persons_v1") == "0"
+
+
+def test_a_first_start_that_meets_an_empty_server_creates_no_table_there(make_server, replica, clickhouse):
+    """That server has no macro, so the status has its host name."""
+    def route(sql):
+        if sql.startswith("CREATE TABLE") or (sql.startswith("SELECT engine") and next(checks) == 0):
+            return clickhouse
+        return next(turns)
+
+    checks, turns = itertools.count(), itertools.cycle([clickhouse, replica])
+    with Relay(replica) as relay:
+        relay.route = route
+        server = make_server("--clickhouse-url", relay.url)
+        wait_for(lambda: server.get("/api/v1/status", unix=True).json["sink"]["connected"] or clickhouse.sql(TABLES))
+        assert clickhouse.sql(TABLES) == ""
+        assert f"replica {clickhouse.sql('SELECT hostName()')} lacks events_v2" in server.cli("status").stderr
+        server.stop()
+
+
+@pytest.mark.parametrize("options, path", [
+    ([], "tallyman"), (["--migrate"], "tallyman"),
+    (["--database", "eu", "--shard", "2", "--clickhouse-cluster", "all"], "eu-2")])
+def test_the_printed_statements_begin_by_refusing_the_tables_of_another_cluster(clickhouse, options, path):
+    """The test server has neither Keeper's table nor a cluster, so rows stand in for them."""
+    def run(*registered):
+        keeper = (f"(SELECT '/clickhouse/tables/{path}/persons_v1/replicas' AS path, "
+                  f"arrayJoin(CAST({list(registered)}, 'Array(String)')) AS name)")
+        macros = "values('macro String, substitution String', ('replica', 'a'), ('replica', 'b'), ('shard', 'c'))"
+        return clickhouse.sql(first.replace("system.zookeeper", keeper).replace(
+            "clusterAllReplicas('main', system.macros)", macros))
+
+    printed = tallyman("clickhouse", "ddl", "--cluster", "main", *options).stdout
+    first = printed.splitlines()[0]
+    assert f"'/clickhouse/tables/{path}/persons_v1', " in printed
+    assert run() == run("a") == run("a", "b") == "0"
+    for registered in ["x", "y"], ["a", "c"]:
+        with pytest.raises(AssertionError, match="DB::Exception: Keeper lists a replica"):
+            run(*registered)
 
 
 def test_ddl_refuses_bad_options():
@@ -157,12 +196,12 @@ def test_the_printed_migration_gives_replicas_the_property_columns(make_server, 
         assert set(drops) == {True} and clickhouse.sql("EXISTS tallyman.events_by_time") == "0"
 
         with client.paused():
-            for sql in tallyman("clickhouse", "ddl", "--migrate", "--cluster", "main").stdout.splitlines():
+            for sql in tallyman("clickhouse", "ddl", "--migrate", "--cluster", "main").stdout.splitlines()[1:]:
                 assert "ON CLUSTER main" in clickhouse.sql(f"SELECT formatQuery($s${sql}$s$)") or \
                     sql.startswith(("INSERT", "SELECT"))
                 if not sql.startswith("SYSTEM SYNC"):
                     clickhouse.sql(re.sub(REPLICATION, "", sql))
-            client.server.cli("sinks", "adopt", check=0)
+            client.server.cli("sinks", "adopt", "--yes", check=0)
         wait_for(lambda: client.request("GET", "/api/v1/query-table").json == {"state": "ready"})
         assert clickhouse.sql("SELECT _property_18 FROM q_columns.events") == '"Linux"'
         assert client.request("POST", "columns", {"property": "plan"}).status == 409

@@ -8,6 +8,7 @@ from model_run import CANARY, Run
 from mutation_client import TABLE, Client
 from real_replicas import RealReplicas, Replica, cluster_entry, start_keeper
 from real_shards import CLUSTER, in_parallel
+from replica_replacement import drop_from_keeper, fill, lose_disk
 from shard_site import remove_old_parts_soon, retry_now
 from stored_text import holders
 from waiting import wait_for
@@ -129,6 +130,18 @@ class ReplicaRun(Run):
     def restart_replica(self, project, user):
         self.begin_fault("is dead", project, user)
         self.fault.close()
+
+    def replace_replica(self, project, user):
+        """The balancer uses the empty server until it has its tables."""
+        shard, new = self.choose_replica()
+        self.correct(project, user)
+        lose_disk(shard, new)
+        self.capture(project, user)
+        self.identify(project, user)
+        drop_from_keeper(shard, new)
+        fill(shard, new)
+        remove_old_parts_soon(new)
+        self.revive()
 
     def kill_during_insert(self, project, user):
         """The replica dies with the only copy of events, persons or a correction."""

@@ -36,7 +36,7 @@ OUTAGES = [ShardRun.stop_shard, ShardRun.kill_shard]
 WHILE_DETACHED = [*WRITES, *OUTAGES, Run.reassign, Run.poison, Run.pause, Run.lose_receivers, Run.lose_bucket,
                   Run.kill_engine, Run.crash, Run.revoke, Run.sort_by_time, Run.set_clock_back]
 REPLICA_FAULTS = [*[ReplicaRun.kill_during_insert] * 2, *[ReplicaRun.lag_replica] * 2, ReplicaRun.restart_replica,
-                  ReplicaRun.cut_replica_from_keeper, ReplicaRun.lose_keeper]
+                  ReplicaRun.cut_replica_from_keeper, ReplicaRun.lose_keeper, ReplicaRun.replace_replica]
 # Each run on replicas takes some of these, to leave its time to the faults.
 ON_REPLICAS = [Run.erase_physically, Run.expire, Run.quarantine, Run.poison, Run.replay, Run.recreate, Run.restore,
                Run.pause, Run.lose_receivers, Run.lose_bucket, Run.crash, Run.revoke, Run.reassign]

@@ -5,8 +5,8 @@ import threading
 import urllib.parse
 
 from clickhouse_relay import forward
-from conftest import tallyman
 from fake_clickhouse import FakeClickHouse
+from real_replicas import printed_statements
 
 WRITE = re.compile(rb"\s*(INSERT|ALTER|CREATE|DROP|TRUNCATE|OPTIMIZE|EXCHANGE|RENAME)")
 TABLES = (b"FROM (SELECT * REPLACE (if(engine LIKE '%MergeTree', concat('Replicated', engine), engine) AS engine) "
@@ -44,9 +44,7 @@ class MockReplicas(FakeClickHouse):
         return self.servers[server is self.servers[0]]
 
     def create_tables(self):
-        printed = tallyman("clickhouse", "ddl", "--cluster", "main").stdout.replace(" ON CLUSTER 'main'", "")
-        assert printed
-        for statement in printed.splitlines():
+        for statement in printed_statements():
             self.everywhere(re.sub(r"Replicated(\w+\()'[^']*', '[^']*'(, )?", r"\1", statement))
 
     def everywhere(self, statement):

@@ -112,6 +112,12 @@ def build_hooks(path):
     return str(path / "hooks.so")
 
 
+def printed_statements(*options):
+    """Those of `clickhouse ddl`, for one server. The test server has no system.zookeeper, which the first one reads."""
+    ddl = subprocess.check_output([BINARY, "clickhouse", "ddl", "--cluster", "main", *options], text=True)
+    return re.findall(r"^(?!--|.*system\.zookeeper).+", ddl.replace(" ON CLUSTER 'main'", ""), re.MULTILINE)
+
+
 class Replica(Shard):
     def __init__(self, path, hooks, hostile):
         self.name, self.keeper_port = f"{path.parent.name}-{path.name}", free_port()
@@ -147,7 +153,7 @@ class RealReplicas(list):
         self.path.mkdir(parents=True, exist_ok=True)
         hooks = build_hooks(self.path)
         super().__init__(Replica(self.path / f"r{n}", hooks, hostile) for n in range(count))
-        self.port, self.admin_port = free_port(), free_port()
+        self.port, self.admin_port, self.ddl_options = free_port(), free_port(), ()
         self.url = f"http://127.0.0.1:{self.port}"
 
     def __enter__(self):
@@ -186,8 +192,8 @@ class RealReplicas(list):
 
     def create_tables(self, *options):
         """`options` are those of `clickhouse ddl`."""
-        ddl = subprocess.check_output([BINARY, "clickhouse", "ddl", "--cluster", "main", *options], text=True)
-        for statement in re.findall(r"^(?!--).+", ddl.replace(" ON CLUSTER 'main'", ""), re.MULTILINE):
+        self.ddl_options = options
+        for statement in printed_statements(*options):
             self.each(statement)
         self.wait_for_balancer()
         return self

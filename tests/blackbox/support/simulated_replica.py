@@ -15,6 +15,7 @@ def replica(tmp_path_factory):
 
 
 def create(replica, database):
-    for sql in tallyman("clickhouse", "ddl", "--cluster", "main", "--database", database).stdout.splitlines():
+    """The first statement reads system.zookeeper, which this server lacks."""
+    for sql in tallyman("clickhouse", "ddl", "--cluster", "main", "--database", database).stdout.splitlines()[1:]:
         assert "ON CLUSTER main" in replica.sql(f"SELECT formatQuery($s${sql}$s$)")
         replica.sql(sql.replace(" ON CLUSTER 'main'", ""))

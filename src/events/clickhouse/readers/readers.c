@@ -223,12 +223,14 @@ static int update_schema(struct setup *s, struct err *e)
         return writer_failed(s, "check the table", e);
     }
     mutex_lock(&access_lock); /* or this could drop a view that another query has just created */
+    enum replica_choice replica = script_stay_on_replica(&s->writer);
     int r = drop_outdated_views(s, e);
     script_recover(&s->writer);
     clickhouse_renew_sessions(&s->writer);
     if (r == 0 && !clickhouse_create_missing(&s->writer, false) && s->writer.failed) {
         r = writer_failed(s, "create the views", e);
     }
+    s->writer.replica = replica;
     mutex_unlock(&access_lock);
     return r;
 }

@@ -431,10 +431,14 @@ static void test_prepare(void **state)
     struct sink_result r = prepare(f);
     assert_int_equal(r.verdict, SINK_DELIVERED);
     assert_string_equal(r.text, "");
-    for (int kind = DATABASE; kind <= VIEW; kind++) {
+    assert_int_equal(f->seen[DATABASE] + f->seen[TABLE], 0); /* they could reach another server */
+    for (int kind = CHECK; kind <= VIEW; kind++) {
         assert_int_equal(f->seen[kind], 1);
     }
-    assert_int_equal(f->seen[OTHER], 0);
+    f->table = "";
+    assert_int_equal(prepare(f).verdict, SINK_RETRY);
+    assert_int_equal(f->seen[DATABASE], 1);
+    assert_int_equal(f->seen[TABLE], 1);
     assert_int_equal(f->seen[INSERT], 0);
 }
 
