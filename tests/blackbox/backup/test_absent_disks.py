@@ -70,7 +70,7 @@ def test_a_volume_of_a_container_is_absent_although_it_is_a_mount_point(mounts, 
 def test_files_wait_for_their_disk(world):
     image = world.mounts.image("disk")
     place = world.mounts.mount(world.workdir / "films", image)
-    world.cli("project", "create", "films", "--directory", place)
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key")
     world.mounts.unmount(place)
     world.cli("project", "set", "films", "--directory", place)
     file = world.accept(place, name="a.bin")
@@ -95,7 +95,7 @@ def test_files_wait_for_their_disk(world):
 def test_an_absent_disk_is_not_taken_for_consumers_that_removed_everything(world):
     image = world.mounts.image("disk")
     place = world.mounts.mount(world.workdir / "films", image)
-    world.cli("project", "create", "films", "--directory", place, "--consumers-remove")
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key", "--consumers-remove")
     file = delivered(world, place)
     world.mounts.unmount(place)
     world.cli("project", "set", "films", "--retention", "1s")
@@ -109,7 +109,7 @@ def test_an_empty_directory_works_after_a_reboot_a_restore_and_a_move(world, kin
 
     disk = new_disk("old")
     place = world.mounts.mount(world.workdir / "films", *disk)
-    world.cli("project", "create", "films", "--directory", place, "--consumers-remove")
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key", "--consumers-remove")
     delivered(world, place)
     collect(place)
     assert world.server.stop() == 0
