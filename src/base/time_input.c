@@ -51,14 +51,36 @@ uint64_t time_input_observed_ms(struct instant time)
     return ms < TIMEFMT_MS_END ? ms : TIMEFMT_MS_END - 1;
 }
 
+/* Databases put a space before the time, and write an offset as +HH or +HHMM. */
+static bool respell(struct slice text, char *out, size_t size)
+{
+    size_t sign = SECONDS_LEN;
+
+    while (sign < text.len && text.ptr[sign] != '+' && text.ptr[sign] != '-') {
+        sign++;
+    }
+    size_t offset_len = sign < text.len ? text.len - sign : 0;
+    if (offset_len != strlen("+HH") && offset_len != strlen("+HHMM") &&
+        !(offset_len == OFFSET_LEN && text.ptr[sign + 3] == ':')) {
+        return false;
+    }
+    int n = snprintf(out, size, "%.*s:%.2s", (int)sign + 3, text.ptr,
+                     offset_len == strlen("+HH") ? "00" : text.ptr + text.len - 2);
+    out[DATE_LEN] = out[DATE_LEN] == ' ' ? 'T' : out[DATE_LEN];
+    return (size_t)n == sign + OFFSET_LEN && (size_t)n < size;
+}
+
 bool time_input_to_utc(struct slice text, char out[TIME_INPUT_UTC_MAX + 1])
 {
     struct instant time;
-    char seconds[TIMEFMT_US_LEN + 1];
+    char respelled[48] = "", seconds[TIMEFMT_US_LEN + 1];
 
-    if (text.len < SECONDS_LEN + OFFSET_LEN || text.ptr[text.len - 1] == 'Z' ||
-        !time_input_parse(text, &time) || time.seconds < YEAR_1_SECONDS ||
-        time.seconds >= (int64_t)(TIMEFMT_MS_END / 1000)) {
+    if (!respell(text, respelled, sizeof respelled)) {
+        return false;
+    }
+    text = slice_cstr(respelled);
+    if (text.ptr[text.len - 1] == 'Z' || !time_input_parse(text, &time) ||
+        time.seconds < YEAR_1_SECONDS || time.seconds >= (int64_t)(TIMEFMT_MS_END / 1000)) {
         return false;
     }
     timefmt_us(seconds, time.seconds * 1000000);

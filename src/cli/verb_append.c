@@ -295,7 +295,8 @@ static int run(struct append *a, const char *path)
         return r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     }
     int code = EXIT_FAILED;
-    if (events_open(&a->in, path, &e) != 0) {
+    if (events_open(&a->in, path, &e) != 0 ||
+        text_file_check_compressed(a->in.fd, a->in.name, &e) != 0) {
         output_error(VERB, "%s", e.text);
     } else {
         batches_init(&a->batches, &a->in);

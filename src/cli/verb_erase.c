@@ -1,5 +1,6 @@
 /* tallyman erase: erases the payloads of history events and waits until they are gone. */
 #include <stdio.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 #include "base/text.h"
@@ -197,6 +198,27 @@ static int add_listed_ids(struct erase *x)
     return code;
 }
 
+static int compare_ids(const void *a, const void *b)
+{
+    return memcmp(a, b, UUID_TEXT_LEN);
+}
+
+static void drop_repeated_ids(struct buf *ids)
+{
+    size_t kept = 0;
+
+    if (ids->len > 0) {
+        qsort(ids->ptr, ids->len / UUID_TEXT_LEN, UUID_TEXT_LEN, compare_ids);
+    }
+    for (size_t at = 0; at < ids->len; at += UUID_TEXT_LEN) {
+        if (kept == 0 || compare_ids(ids->ptr + kept - UUID_TEXT_LEN, ids->ptr + at) != 0) {
+            memmove(ids->ptr + kept, ids->ptr + at, UUID_TEXT_LEN);
+            kept += UUID_TEXT_LEN;
+        }
+    }
+    ids->len = kept;
+}
+
 static int add_operands(struct erase *x, const struct args *args)
 {
     int code = EXIT_DONE;
@@ -205,6 +227,7 @@ static int add_operands(struct erase *x, const struct args *args)
         code = strcmp(args->operand[i], "-") == 0 ? add_listed_ids(x)
                                                   : add_id(x, slice_cstr(args->operand[i]));
     }
+    drop_repeated_ids(&x->ids);
     return code;
 }
 

@@ -332,7 +332,7 @@ static const char *describe_refusal(const struct client *c, const struct client_
                                     size_t message_size, char out[REFUSAL_SIZE])
 {
     char code[64];
-    char message[REFUSAL_SIZE - 256];
+    char message[REFUSAL_SIZE - 320];
     ensure(answer->status != 0);
     text_member(buf_slice(&answer->body), SLICE("error"), code, sizeof code);
     text_member(buf_slice(&answer->body), SLICE("message"), message,
@@ -340,8 +340,14 @@ static const char *describe_refusal(const struct client *c, const struct client_
     if (answer->status / 100 == 3) {
         (void)snprintf(message, sizeof message, CLIENT_REDIRECT_HINT);
     }
-    (void)snprintf(out, REFUSAL_SIZE, "%.100s returned %u%s%s%s%s", c->where, answer->status,
-                   code[0] != '\0' ? " " : "", code, message[0] != '\0' ? ": " : "", message);
+    bool limited_by_key = (answer->status == 401 || answer->status == 403) &&
+                          c->socket_path != NULL && c->authorization.len != 0;
+    (void)snprintf(
+        out, REFUSAL_SIZE, "%.100s returned %u%s%s%s%s%s", c->where, answer->status,
+        code[0] != '\0' ? " " : "", code, message[0] != '\0' ? ": " : "", message,
+        limited_by_key
+            ? " (the socket gives full access only without TALLYMAN_TOKEN and --token-file)"
+            : "");
     return out;
 }
 

@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <iconv.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 
 #include "os/decompressor.h"
 #include "os/os.h"
@@ -296,4 +297,39 @@ int text_file_load(const char *path, size_t bytes_max, struct buf *out, struct e
     int r = text_file_load_fd(fd, path, bytes_max, out, e);
     (void)os_close(fd);
     return r;
+}
+
+struct file_position {
+    int fd;
+    uint64_t offset;
+};
+
+static int64_t read_at_position(void *ctx, void *bytes, size_t size)
+{
+    struct file_position *at = ctx;
+    int64_t n = os_pread(at->fd, bytes, size, at->offset);
+
+    at->offset += n > 0 ? (uint64_t)n : 0;
+    return n;
+}
+
+int text_file_check_compressed(int fd, const char *name, struct err *e)
+{
+    struct file_position start = {.fd = fd};
+    struct text_file *f = NULL;
+    struct os_stat st;
+
+    if (os_fstat(fd, &st) != 0 || !S_ISREG(st.mode)) {
+        return 0;
+    }
+    int r = text_file_open(&f, -1, name, e);
+    if (r != 0) {
+        return r;
+    }
+    text_file_set_source(f, read_at_position, &start);
+    do {
+        r = text_file_next(f, &(struct slice){0}, e);
+    } while (r == 1 && !(f->detected && f->decompressor.format == COMPRESSION_NONE));
+    text_file_close(f);
+    return r == 1 ? 0 : r;
 }

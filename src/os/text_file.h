@@ -23,6 +23,10 @@ int text_file_load_fd(int fd, const char *name, size_t bytes_max, struct buf *ou
 int text_file_decode(struct slice bytes, const char *name, size_t bytes_max, struct buf *out,
                      struct err *e) MUST_CHECK;
 
+/* Reads a compressed regular file to its end, without moving fd. A checksum comes only after the
+ * text that it covers, which a reader may have stored by then. Returns 0 for any other file. */
+int text_file_check_compressed(int fd, const char *name, struct err *e) MUST_CHECK;
+
 /* A streaming reader with constant memory use. It borrows fd, which may be a pipe, and name. */
 struct text_file;
 int text_file_open(struct text_file **out, int fd, const char *name, struct err *e) MUST_CHECK;

@@ -76,6 +76,14 @@ def test_every_encoding_gives_the_same_batch(server, workdir):
         assert json.loads(server.cli(*APPEND, workdir / "events", check=0).stdout)["status"] == "duplicate"
 
 
+def test_nothing_of_a_damaged_compressed_file_is_stored(server, workdir):
+    whole = gzip.compress("".join(json.dumps(event(n)) + "\n" for n in range(3000)).encode(), compresslevel=0)
+    for content, cause in (whole.replace(b'"n": 7}', b'"n": 8}'), "damaged"), (whole[:-9], "truncated"):
+        (workdir / "events.gz").write_bytes(content)
+        assert cause in server.cli(*APPEND, workdir / "events.gz", check=1).stderr
+    assert replay_all(server) == []
+
+
 def test_pretty_printed_head_and_receipts(server, workdir):
     output = server.cli(*APPEND, "--batch-events", "2", "-", input="".join(LINES), check=0).stdout
     receipts = [json.loads(line) for line in output.splitlines()]
@@ -121,7 +129,8 @@ def test_times_with_an_offset_are_stored_in_utc(server):
     times = {"2024-03-09T08:15:00+00:00": "2024-03-09T08:15:00Z", "2024-03-09T08:15:00Z": "2024-03-09T08:15:00Z",
              "2024-03-01T00:15:00.120+01:00": "2024-02-29T23:15:00.120Z",
              "1969-12-31T23:59:59.123456789-05:30": "1970-01-01T05:29:59.123456789Z",
-             "1901-01-01T00:00:00.0+12:45": "1900-12-31T11:15:00.0Z"}
+             "1901-01-01T00:00:00.0+12:45": "1900-12-31T11:15:00.0Z",
+             "2024-03-09 09:15:00+01": "2024-03-09T08:15:00Z", "2024-03-09T09:15:00.5-0130": "2024-03-09T10:45:00.5Z"}
     text = "".join(json.dumps(event(occurred_at=time, payload={"occurred_at": time})) + "\n" for time in times)
     for status in "committed", "duplicate":
         assert json.loads(server.cli(*APPEND, "-", input=text, check=0).stdout)["status"] == status

@@ -287,7 +287,8 @@ def test_a_list_of_ids_is_read_as_people_save_it_and_checked_first(auditor):
     assert "--yes" in server.cli("erase", "-", input=ids[0], check=2).stderr
     assert "nothing was erased" in server.cli("erase", "--yes", "-", input="\n", check=0).stderr
     assert len(replay_all(server)) == 3
-    server.cli("erase", "--yes", "-", input=f"\ufeff{ids[0]} \r\n\r\n{ids[2]}", encoding="utf-8", check=0)
+    listed = f"\ufeff{ids[0]} \r\n\r\n{ids[2]}\r\n{ids[0]}"
+    assert "of 2 events" in server.cli("erase", "--yes", "-", input=listed, encoding="utf-8", check=0).stdout
     assert [e["payload"] for e in replay_all(server)[:3]] == [None, {"n": 1}, None]
 
 
