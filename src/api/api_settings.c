@@ -196,8 +196,8 @@ int manage_settings_check(struct call *call, struct err *e)
     given->retention_ms = -1;
     int r = artifacts->given ? settings_apply(given, artifacts->text, e) : 0;
     bool names_host_path = given->directory[0] != '\0' || given->credentials_file[0] != '\0';
-    if (r == 0 && names_host_path && !caller_has(call->caller, SCOPE_PROJECTS_ADMIN)) {
-        r = err_set(e, ERR_FORBIDDEN, "project:manage cannot set a path on the server's host");
+    if (r == 0 && names_host_path && !caller_has(call->caller, SCOPE_INSTANCE_ADMIN)) {
+        r = err_set(e, ERR_FORBIDDEN, "a path on the server's host needs instance:admin");
     }
     r = r != 0 ? r : check_s3_rights(call, given, e);
     r = r != 0 ? r : check_directory(call->m->data, given->directory, e);

@@ -166,8 +166,7 @@ static void check_declaration(const struct operation *op)
     ensure(op->summary != NULL && op->status != 0 && op->effect != 0 && op->access != 0);
     ensure((op->scopes == 0) == (op->access == ACCESS_PUBLIC));
     ensure(op->access != ACCESS_PROJECT || slice_starts(slice_cstr(op->path), SLICE(PROJECT_PATH)));
-    ensure(op->access != ACCESS_INSTANCE ||
-           (op->scopes & (SCOPES_INSTANCE | SCOPES_CROSS_PROJECT)) == op->scopes);
+    ensure(op->access != ACCESS_INSTANCE || (op->scopes & SCOPES_INSTANCE) == op->scopes);
     ensure(op->effect != EFFECT_READ || op->write == NULL);
 }
 

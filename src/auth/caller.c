@@ -10,7 +10,7 @@
 
 static unsigned with_implied_scopes(unsigned scopes)
 {
-    if ((scopes & SCOPE_PROJECTS_ADMIN) != 0) {
+    if ((scopes & SCOPE_PROJECTS_ADMIN) != 0) { /* stored keys have it; no operation asks for it */
         scopes |= SCOPE_PROJECT_MANAGE | SCOPE_DELIVERIES_READ;
     }
     if ((scopes & SCOPE_ARTIFACTS_READ) != 0) {

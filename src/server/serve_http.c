@@ -57,6 +57,10 @@ int serve_make_routes(struct serve *sv, struct err *e)
         serve_cluster_restrict(&sv->cluster, &sv->routes[i],
                                i >= events && i < events + artifact_route_count());
     }
+    for (size_t i = 0; i < sv->route_count; i++) { /* the test of every route reads these */
+        log_line(LOG_DEBUG, "serve", "route of site %u: %s", sv->routes[i].site,
+                 sv->routes[i].path);
+    }
     return 0;
 }
 

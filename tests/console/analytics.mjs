@@ -517,10 +517,7 @@ export function analyticsTests() {
     await click('Save query');
     await dialog.getByRole('alert').waitFor();
     await click('Cancel');
-    await click('Sign out');
-    await see('Or paste a service key');
-    await signIn();
-    await open('query/site');
+    await page.reload();
     assert.equal(await editor.inputValue(), 'SELECT 2 -- unfinished');
     await page.goto(saved);
     await page.getByRole('img', { name: '$pageview: peak 1' }).waitFor();

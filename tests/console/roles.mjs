@@ -256,6 +256,31 @@ for (const scope of ['deliveries:read', 'artifacts:read', 'projects:admin']) {
   });
 }
 
+for (const remember of [false, true]) {
+  test(`sign-out leaves no SQL behind, ${remember ? 'even with' : 'and the tab alone has it without'} Keep me signed in`, async () => {
+    const holders = (tab) => tab.evaluate(() => ['localStorage', 'sessionStorage'].filter(
+      (name) => JSON.stringify({ ...window[name] }).includes('ann@example.org')));
+    const key = await createKey('site', 'query:read');
+    await forgetSession();
+    await arrive();
+    await page.getByLabel('service key').fill(key.token);
+    await page.getByLabel('Keep me signed in').setChecked(remember);
+    await click('Sign in');
+    await see('Sign out');
+    const [other] = await Promise.all([page.waitForEvent('popup'), page.evaluate(() => { window.open('#/query/site'); })]);
+    await arrive(`${server.url}/console/#/query/site`);
+    for (const tab of [other, page]) await tab.getByLabel('SQL').fill("SELECT 'ann@example.org'");
+    await page.keyboard.press('Control+Enter');
+    await rowCount(1);
+    assert.deepEqual(await holders(page), remember ? ['localStorage', 'sessionStorage'] : ['sessionStorage']);
+    await click('Sign out');
+    await heading('Sign in');
+    assert.deepEqual(await holders(page), []);
+    await until('the other tab to forget', async () => (await holders(other)).length === 0);
+    await other.close();
+  });
+}
+
 test('a key that only sends events chooses a snippet', async () => {
   await signIn('site', 'events:write');
   await choose('SDK', 'Segment, Node.js');

@@ -415,7 +415,7 @@ static void put_result(struct call *call, struct slice json_id, struct delivery_
                        struct ledger *ledger)
 {
     struct slice id = slice_of(json_id.ptr + 1, json_id.len - 2); /* a valid id has no escapes */
-    bool all = caller_is_granted(call->caller, SCOPES_CROSS_PROJECT);
+    bool all = caller_is_granted(call->caller, SCOPE_INSTANCE_ADMIN);
     struct err e = {0};
 
     jw_object(call->out, NULL);

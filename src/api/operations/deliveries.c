@@ -108,7 +108,7 @@ static int list_deliveries(struct call *call, struct err *e)
     if (q.by_state && delivery_state_of(state->text, &q.state, e) != 0) {
         return err_set(e, ERR_INVALID_REQUEST, "state: must be one of " STATES);
     }
-    if (!caller_is_granted(call->caller, SCOPES_CROSS_PROJECT)) {
+    if (!caller_is_granted(call->caller, SCOPE_INSTANCE_ADMIN)) {
         if (q.project != NULL && strcmp(q.project, call->caller->project_name) != 0) {
             return err_set(e, ERR_FORBIDDEN, "this key belongs to a different project");
         }

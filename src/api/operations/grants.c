@@ -25,8 +25,8 @@ static int prepare_grant(struct call *call, struct err *e)
 {
     struct json_iter it = json_iter_array(call_input(call, "scopes")->text);
     bool instance = call_input(call, "instance")->number != 0;
-    unsigned beyond_project = SCOPES_INSTANCE | SCOPES_CROSS_PROJECT;
-    unsigned allowed = instance ? SCOPES_INSTANCE : SCOPES_ALL & ~beyond_project, scopes = 0;
+    unsigned allowed = instance ? SCOPES_INSTANCE : SCOPES_ALL & ~(unsigned)SCOPES_INSTANCE,
+             scopes = 0;
 
     if (oauth_issuer() == NULL) {
         return err_set(e, ERR_CONFLICT, "grants need a server with the setting oauth_issuer");

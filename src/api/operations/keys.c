@@ -70,7 +70,6 @@ static int check_grantable(const struct caller *caller, unsigned scopes, struct 
     char names[SCOPES_TEXT_SIZE];
     unsigned denied = caller_has(caller, SCOPE_INSTANCE_ADMIN) ? 0 : SCOPES_INSTANCE;
 
-    denied |= caller_has(caller, SCOPE_PROJECTS_ADMIN) ? 0 : SCOPES_CROSS_PROJECT;
     if ((scopes & denied) != 0) {
         return err_set(e, ERR_FORBIDDEN, "this key cannot grant scopes beyond its project: %s",
                        scopes_text(scopes & denied, ", ", names));
@@ -124,8 +123,8 @@ static int prepare_key(struct call *call, struct err *e)
         return err_set(e, ERR_INVALID_KEY, "only service keys have scopes");
     }
     /* Tokens are unique in the instance, so adopting one could take another project's events. */
-    if (call_input(call, "token")->given && !caller_has(call->caller, SCOPE_PROJECTS_ADMIN)) {
-        return err_set(e, ERR_FORBIDDEN, "adopting a token requires the scope projects:admin");
+    if (call_input(call, "token")->given && !caller_has(call->caller, SCOPE_INSTANCE_ADMIN)) {
+        return err_set(e, ERR_FORBIDDEN, "adopting a token requires the scope instance:admin");
     }
     if (call_input(call, "token")->given && key->kind == KEY_SERVICE) {
         return err_set(e, ERR_INVALID_KEY, "only capture and segment keys can adopt a token");
@@ -173,11 +172,6 @@ static int show_new_key(struct call *call, struct err *e)
     ensure(made != NULL);
     put_key(call->out, made, made->kind == KEY_SERVICE ? key->token : made->text);
     explicit_bzero(key->token, sizeof key->token);
-    if ((key->scopes & SCOPES_CROSS_PROJECT) != 0) {
-        jw_cstr(call->out, "warning",
-                "projects:admin and artifacts:read reach beyond this project; prefer "
-                "project:manage and deliveries:read");
-    }
     return 0;
 }
 
@@ -212,7 +206,7 @@ static const struct field create_input[] = {
     FIELD(TEXT, "name", "The key's name, recorded as the source of its events", .optional = true),
     FIELD(TEXTS, "scopes", "The rights of a service key, such as query:read", .optional = true,
           .words = true),
-    FIELD(TEXT, "token", "An existing public key to adopt; needs projects:admin", .optional = true),
+    FIELD(TEXT, "token", "An existing public key to adopt; needs instance:admin", .optional = true),
     SOURCES_FIELD,
     {0}};
 
@@ -226,7 +220,6 @@ static const struct field create_instance_input[] = {
 
 static const struct field create_output[] = {
     KEY_FIELDS,
-    FIELD(TEXT, "warning", "Present if a scope spans all projects", .optional = true),
     {0}};
 
 static const struct field revoke_input[] = {PATH_FIELD(ID, "key_id", "The key's id", .min = 1),

@@ -3,7 +3,7 @@
  *
  * The deliverer owns its database, so a request is left for it (package/request.h), durably,
  * and answered 202; it acts within moments, or when it runs again. Asking twice is asking once. For
- * the administrator on the Unix socket, and service keys with projects:admin.
+ * the administrator on the Unix socket, and service keys with instance:admin.
  *
  * Answers: no such artifact, or none that is accepted, is 404 or 409; too many requests that wait
  * are 429; a disk that fails is 500, and nothing was promised. */
@@ -237,12 +237,12 @@ const struct operation parked_operations[] = {
     // clang-format off
     {.id = "retry-artifact", .summary = "Retry a file's delivery with the current settings",
      .method = HTTP_POST, .path = "/api/v1/artifacts/{object_id}/retry", .status = 202,
-     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
      .input = input, .output = output, .work = retry},
     {.id = "send-artifact-alone", .summary = "Deliver a file alone if it cannot be merged",
      .method = HTTP_POST, .path = "/api/v1/artifacts/{object_id}/identity", .status = 202,
-     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
      .input = input, .output = output, .work = send_alone},
     {.id = "give-up-artifact", .summary = "Give up a file that is lost, damaged or parked",

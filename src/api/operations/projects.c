@@ -101,8 +101,7 @@ static int list_projects(struct call *call, struct err *e)
     for (size_t i = 0; c != NULL && control_project_at(c, i) != NULL; i++) {
         const struct project *p = control_project_at(c, i);
 
-        if (p->id > after && (caller_has(call->caller, SCOPE_PROJECTS_ADMIN) ||
-                              auth_allows(call->m->store, call->caller, p, call->op->scopes))) {
+        if (p->id > after && auth_allows(call->m->store, call->caller, p, call->op->scopes)) {
             if (!call_page_add(call, p->id)) {
                 break;
             }
@@ -632,7 +631,7 @@ const struct operation projects_operations[] = {
     // clang-format off
     {.id = "create-project", .summary = "Create a project and its capture token",
      .method = HTTP_POST, .path = "/api/v1/projects", .status = 201, .command = "project create",
-     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_CHANGES_CONTROL | OPERATION_NO_MCP,
      .input = create_input, .output = saved, .state_size = sizeof(struct artifact_sink),
      .work = manage_settings_check, .write = create_project, .reply = show_saved_project},

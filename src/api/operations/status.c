@@ -596,7 +596,7 @@ const struct operation status_operations[] = {
     // clang-format off
     {.id = "get-status", .summary = "Show the server's problems and status",
      .method = HTTP_GET, .path = "/api/v1/status", .status = 200, .command = "status",
-     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_READ,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
      .flags = OPERATION_WITHOUT_STORE | OPERATION_OPTIONAL_WORK, .output = status_output,
      .state_size = sizeof(struct instance), .work = read_file_deliveries, .reply = show_status},
     // clang-format on

@@ -132,15 +132,40 @@ export async function listProjects(signal) {
   );
 }
 
+const REMEMBERED_KEY = 'tallyman.remembered';
+const SIGNED_OUT_KEY = 'tallyman.signed-out'; // exists for a moment, as a signal to other tabs
+
+/** Where the user's own text, such as SQL, is kept: beyond the tab only with "Keep me signed in". */
+export const userStorage = () =>
+  localStorage.getItem(REMEMBERED_KEY) ? localStorage : sessionStorage;
+
+/** @param {Storage} storage */
+function forgetStored(storage) {
+  for (const key of Object.keys(storage)) {
+    if (key.startsWith('tallyman.')) storage.removeItem(key);
+  }
+}
+
 /** @param {{ code: string } | { key: string, remember: boolean }} credential */
 export async function signIn(credential) {
-  localStorage.setItem(TOKEN_KEY, (await post(SESSION, credential)).csrf_token);
+  const { csrf_token: token } = await post(SESSION, credential);
+  const remembered = 'remember' in credential && credential.remember;
+  if (!remembered) forgetStored(localStorage);
+  localStorage.setItem(TOKEN_KEY, token);
+  if (remembered) localStorage.setItem(REMEMBERED_KEY, 'true');
 }
 
 export async function signOut() {
   await api(SESSION, { method: 'DELETE' });
-  localStorage.removeItem(TOKEN_KEY);
+  localStorage.setItem(SIGNED_OUT_KEY, 'true');
+  forgetStored(localStorage);
+  forgetStored(sessionStorage);
 }
+
+// Other tabs of the session have their own drafts.
+addEventListener('storage', ({ key, newValue }) => {
+  if (key === SIGNED_OUT_KEY && newValue !== null) forgetStored(sessionStorage);
+});
 
 export async function loadCaller() {
   Object.assign(caller, await api(SESSION));

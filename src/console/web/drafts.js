@@ -1,5 +1,5 @@
-// The SQL editor's draft and recent queries. The browser keeps them for each key and project, also across sign-ins.
-import { caller } from './api.js';
+// The SQL editor's draft and recent queries. The browser keeps them for each key and project, until sign-out.
+import { caller, userStorage } from './api.js';
 
 const RECENT_MAX = 20;
 
@@ -10,24 +10,24 @@ export function draftStore(project) {
   );
 
   /** @returns {string[]} */
-  const recent = () => JSON.parse(localStorage.getItem(recentKey) ?? '[]');
+  const recent = () => JSON.parse(userStorage().getItem(recentKey) ?? '[]');
 
   return {
     recent,
     // Each tab has its own draft, and a new tab starts with the latest.
-    draft: () => sessionStorage.getItem(draftKey) ?? localStorage.getItem(draftKey),
+    draft: () => sessionStorage.getItem(draftKey) ?? userStorage().getItem(draftKey),
     /** @param {string} sql */
     saveDraft(sql) {
-      for (const storage of [sessionStorage, localStorage]) storage.setItem(draftKey, sql);
+      for (const storage of [sessionStorage, userStorage()]) storage.setItem(draftKey, sql);
     },
     /** @param {string | null} sql */
     remember(sql) {
       if (!sql?.trim()) return;
-      localStorage.setItem(
+      userStorage().setItem(
         recentKey,
         JSON.stringify([...new Set([sql, ...recent()])].slice(0, RECENT_MAX)),
       );
     },
-    clearRecent: () => localStorage.removeItem(recentKey),
+    clearRecent: () => userStorage().removeItem(recentKey),
   };
 }

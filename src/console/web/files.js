@@ -276,7 +276,7 @@ const deliveries = (signal, filter) =>
       [
         'Actions',
         (row) =>
-          can('projects:admin') &&
+          can('instance:admin') &&
           ['parked', 'retry_wait'].includes(row.state) &&
           postButton('Retry', `/api/v1/artifacts/${row.object_id}/retry`, 'Retry requested.'),
         'actions',
@@ -335,7 +335,7 @@ export async function filesView(signal, [state = '']) {
     });
   return [
     pageHeader('Files', 'From upload to verified delivery.', searchForm(filter, list.restart)),
-    can('projects:admin') && summary(signal),
+    can('instance:admin') && summary(signal),
     card(
       {
         title: 'Deliveries',

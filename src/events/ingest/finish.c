@@ -67,6 +67,18 @@ static int identify(struct capture_batch *b, struct capture_event *ev, struct er
     return 0;
 }
 
+/* Anyone can send events with a public key, and a forced merge would let them take over, and then
+ * erase, any user. Only stored events reach the person rules, so no rebuild repeats it. */
+static void check_forced_merge(struct capture_batch *b, struct capture_event *ev)
+{
+    if (b->public_key != 0 && ev->outcome == CAPTURE_STORED &&
+        slice_eq(ev->ev.event, SLICE("$merge_dangerously"))) {
+        capture_reject(b, ev,
+                       "a public token cannot force a merge; apply it with `tallyman rejected "
+                       "retry`, or send it to the native endpoint with a service key");
+    }
+}
+
 static void check_size(struct capture_batch *b, struct capture_event *ev)
 {
     struct buf why = {0};
@@ -266,6 +278,7 @@ int capture_complete(struct capture_batch *b, struct err *e)
     control_unlock(b->c->control);
     for (size_t i = 0; r == 0 && i < b->count; i++) {
         check_size(b, &b->event[i]);
+        check_forced_merge(b, &b->event[i]);
         r = identify(b, &b->event[i], e);
     }
     if (r == 0) {

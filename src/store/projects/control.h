@@ -50,11 +50,10 @@ enum scope {
 #define SCOPES_ALL ((1u << SCOPE_COUNT) - 1)
 /* A key with only reports:read may be public, so it must not open what any other key does. */
 #define SCOPES_BUT_REPORTS (SCOPES_ALL & ~(unsigned)SCOPE_REPORTS_READ)
-/* Scopes that reach beyond one project: those of the instance, and two that span all projects. */
+/* The only scopes that reach beyond one project. */
 #define SCOPES_INSTANCE \
     (SCOPE_INSTANCE_ADMIN | SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE | SCOPE_METRICS_READ)
-#define SCOPES_CROSS_PROJECT (SCOPE_PROJECTS_ADMIN | SCOPE_ARTIFACTS_READ)
-#define SCOPES_TEXT_SIZE     320
+#define SCOPES_TEXT_SIZE 320
 /* Joins the names of the scopes in out, and returns out. */
 const char *scopes_text(unsigned scopes, const char *separator, char out[SCOPES_TEXT_SIZE]);
 const char *scope_name(enum scope_index i);

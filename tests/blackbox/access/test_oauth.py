@@ -232,7 +232,7 @@ def test_a_grant_is_not_a_key(api):
 def test_invalid_grants_are_refused(api):
     contract = Contract(api.server)
     valid = {"name": "n", "subject": "auth0|é 1", "project": "shop", "scopes": ["query:read"]}
-    wider = [{"scopes": [name]} for name in ("instance:admin", "projects:admin", "artifacts:read", "history:read")]
+    wider = [{"scopes": [name]} for name in ("instance:admin", "metrics:read", "history:read")]
     for changes in (*wider, {"scopes": []}, {"scopes": ["query:read", "x"]}, {"instance": True}, {"project": ""},
                     {"subject": ""}, {"subject": "a\0"}, {"subject": "x" * 256}, {"name": "a b"}):
         assert api.call("POST", "/api/v1/grants", {**valid, **changes}).status == 400, changes

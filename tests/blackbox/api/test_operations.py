@@ -28,7 +28,6 @@ SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write", "metr
 PUBLIC = {"get-openapi", "get-artifact", "create-session"}
 FILTERED = {"list-projects", "list-deliveries", "query-artifacts", "release-artifacts", "withdraw-release",
             "delete-artifact", "create-console-link", "get-session", "delete-session"}
-CROSS_PROJECT = {"create-project", "get-status", "retry-artifact", "send-artifact-alone"}
 
 
 def bearer(token):
@@ -92,7 +91,7 @@ def test_every_operation_refuses_missing_and_wrong_keys(api):
                 assert api(name, token).status == (404 if absent else refused), (name, scope)
             elif operation["x-effect"] == "read":
                 assert api(name, token).status not in (401, 403, 500), (name, scope)
-        if name not in FILTERED | CROSS_PROJECT:
+        if name not in FILTERED:
             expected = 404 if operation["x-hidden"] else 403  # the foreign key has metrics:read too
             for project in ("files", "missing"):
                 assert api(name, foreign, id=project).status == expected, (name, project)
@@ -115,7 +114,8 @@ def test_an_instance_key_gets_documented_responses(api):
 
 
 def test_keys_cannot_widen_their_reach(api):
-    for creator, grantable in (("project:manage", PROJECT_SCOPES), ("projects:admin", PROJECT_SCOPES | set(IMPLIED))):
+    grantable = PROJECT_SCOPES | set(IMPLIED)
+    for creator in "project:manage", "projects:admin":
         token = api.key(creator)
         for scope in SCOPES | {"instance:admin"}:
             assert api.create_key(token, ["query:read", scope]).status == (201 if scope in grantable else 403), scope
@@ -161,8 +161,9 @@ def test_reports_read_sees_no_persons_and_few_properties(api, name, body, allowe
     assert api(name, api.key("reports:read"), {**REPORTS[name], **body}).status == (200 if allowed else 403)
 
 
-def test_project_manage_sets_no_host_path(api):
-    token = api.key("project:manage")
+@pytest.mark.parametrize("scope", ["project:manage", "projects:admin"])
+def test_project_manage_sets_no_host_path(api, scope):
+    token = api.key(scope)
     assert api("update-project", token, {"artifacts": {"retention": "8d"}}).json["artifacts"]["retention"] == "8d"
     for setting in ("directory", "credentials_file"):
         for path in (api.files.place, api.files.place / "missing"):
@@ -170,7 +171,8 @@ def test_project_manage_sets_no_host_path(api):
     assert [project["id"] for project in api("list-projects", token).json["projects"]] == ["files"]
 
 
-@pytest.mark.parametrize("scope, project, sees", [("deliveries:read", "files", True), ("artifacts:read", "other", True),
+@pytest.mark.parametrize("scope, project, sees", [("deliveries:read", "files", True), ("artifacts:read", "files", True),
+                                                  ("artifacts:read", "other", False), ("projects:admin", "other", False),
                                                   ("deliveries:read", "other", False)])
 def test_deliveries_read_keeps_to_its_project(api, scope, project, sees):
     wait_for(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")
@@ -213,12 +215,6 @@ def test_revocation_stops_history_requests_in_progress(api):
         api.server.append(batch("after", source="live"), unix=True)
         with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
             stream.read(1)
-
-
-def test_wide_scopes_print_a_warning(api):
-    for scope in ("projects:admin", "artifacts:read", "project:manage"):
-        result = api.server.cli("key", "create", "--project", "files", "--scopes", scope, check=0)
-        assert ("warning" in result.stderr) == (scope in IMPLIED)
 
 
 @contextlib.contextmanager

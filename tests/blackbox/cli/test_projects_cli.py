@@ -178,11 +178,13 @@ def test_the_same_over_tcp(door, project, workdir):
     admin = over_tcp(door.server, workdir / "admin", project.key("service", "admin", ["projects:admin"]))
     reader = over_tcp(door.server, workdir / "reader", project.key("service", "reader", ["events:read"]))
     other = door.project(fresh())
-    assert {row[0] for row in columns(admin("project", "list"))[1:]} >= {project.name, other.name}
-    assert [row[0] for row in columns(reader("project", "list"))[1:]] == [project.name]
+    instance = over_tcp(door.server, workdir / "instance", door.server.cli("key", "create", "--instance").stdout.split()[-1])
+    assert {row[0] for row in columns(instance("project", "list"))[1:]} >= {project.name, other.name}
     made = fresh()
-    assert made in admin("project", "create", made)
-    assert "forbidden" in reader("project", "create", fresh(), want=1)
+    assert made in instance("project", "create", made)
+    for limited in admin, reader:
+        assert [row[0] for row in columns(limited("project", "list"))[1:]] == [project.name]
+        assert "forbidden" in limited("project", "create", fresh(), want=1)
     assert project.token in admin("project", "show", project.name)
     assert "forbidden" in admin("project", "show", other.name, want=1)
     assert "forbidden" in admin("project", "show", "nowhere", want=1)
@@ -199,7 +201,7 @@ def test_the_same_over_tcp(door, project, workdir):
         assert "delivery.rejected" in who("status", "--project", project.name)
         assert "forbidden" in who("status", "--project", other.name, want=1)
         assert "forbidden" in who("status", want=1)
-    assert json.loads(tallyman("status", *admin.words, "--json").stdout)["queue"]["pending"] >= 0
+    assert json.loads(tallyman("status", *instance.words, "--json").stdout)["queue"]["pending"] >= 0
     assert "forbidden" in admin("status", "--project", project.name, want=1)
     assert "engine_unavailable" in query("query", "select 1", "--project", project.name, want=1)
     assert "forbidden" in reader("query", "select 1", "--project", project.name, want=1)
@@ -249,9 +251,9 @@ def test_scopes(door, project, scope):
                 assert answer.status == 403, (scope, method, path, answer.status)
     for method, path, value in (("GET", "/api/v1/status", None), ("POST", "/api/v1/projects", {"id": fresh()})):
         answer = door.call(method, path, value, bearer, unix=False)
-        assert (answer.status in (200, 201)) == (scope == "projects:admin") and answer.status in (200, 201, 403)
+        assert answer.status == 403
     listed = door.call("GET", "/api/v1/projects", None, bearer, unix=False).json["projects"]
-    assert scope == "projects:admin" or [p["id"] for p in listed] == [project.name]
+    assert [p["id"] for p in listed] == [project.name]
 
 
 def test_management_bodies(door, project):

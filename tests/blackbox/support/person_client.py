@@ -22,9 +22,21 @@ def identify(user, anonymous, **more):
 
 class Persons(Client):
     def send(self, *events, old=False, **options):
-        body = {"api_key": self.token, "batch": events, "historical_migration": old}
-        response = self.request("POST", "/batch", body, **options)
-        assert response.status == 200 and not response.json.get("rejected"), response.body
+        """Uses the public token, unless a merge is forced. An old one is then rejected and retried, which keeps it old."""
+        forced = [at for at, each in enumerate(events) if each["event"] == "$merge_dangerously"]
+        if forced and old:
+            self.send(*events[:forced[0]], old=True)
+            self.request("POST", "/batch", {"api_key": self.token, "batch": [events[forced[0]]]})
+            rejected, = self.request("GET", "rejected").json["rejected"]
+            assert self.request("POST", f"rejected/{rejected['id']}/retry").status == 200
+            self.send(*events[forced[0] + 1:], old=True)
+        elif forced:
+            response = self.request("POST", "events", {"events": [{"type": "capture", **each} for each in events]}, **options)
+            assert response.status == 200, response.body
+        elif events:
+            body = {"api_key": self.token, "batch": events, "historical_migration": old}
+            response = self.request("POST", "/batch", body, **options)
+            assert response.status == 200 and not response.json.get("rejected"), response.body
 
     def find(self, user, status=200):
         return self.call("find-person", "persons?distinct_id=" + urllib.parse.quote(user), status)

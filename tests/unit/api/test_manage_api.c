@@ -247,7 +247,7 @@ static void test_scopes(void **state)
 #define MAKE "{\"id\":\"demo\"}"
     static const struct row table[] = {
         {"GET " P, NULL, 200, 200, 200, 200, 200},
-        {"POST " P, MAKE, 403, 403, 403, 409, 409},
+        {"POST " P, MAKE, 403, 403, 403, 403, 403},
         {"GET " P "/demo", NULL, 403, 403, 403, 200, 403},
         {"PATCH " P "/demo", "{\"artifacts\":{}}", 403, 403, 403, 400, 403},
         {"GET " P "/demo/keys", NULL, 403, 403, 403, 200, 403},
@@ -256,7 +256,7 @@ static void test_scopes(void **state)
         {"GET " P "/demo/status", NULL, 200, 200, 403, 403, 403},
         {"GET " P "/demo/rejected", NULL, 200, 403, 403, 403, 403},
         {"POST " P "/demo/query", SQL, 403, 503, 403, 403, 403},
-        {"GET /api/v1/status", NULL, 403, 403, 403, 200, 200},
+        {"GET /api/v1/status", NULL, 403, 403, 403, 403, 403},
     };
     struct kit *k = *state;
     char token[KEY_TEXT_MAX + 1];
@@ -308,7 +308,8 @@ static void test_lists_only_its_own(void **state)
     expect_in(&r, "{\"projects\":[{\"id\":\"b\",");
     expect_not_in(&r, "\"id\":\"a\"");
     reply_free(&r);
-    expect(k, admin, "GET " P, NULL, 200, "{\"projects\":[{\"id\":\"a\",");
+    expect(k, admin, "GET " P, NULL, 200, "{\"projects\":[{\"id\":\"b\",");
+    expect(k, "", "GET " P, NULL, 200, "{\"projects\":[{\"id\":\"a\",");
 }
 
 /* Refused before the body is read: the connection ends, the body is no request. */
@@ -328,7 +329,7 @@ static void test_strangers_send_no_bodies(void **state)
 /* The key is looked at again when the body is there: it may have been revoked meanwhile. */
 static void test_a_key_revoked_in_between(void **state)
 {
-    static const char *const paths[] = {P, P "/demo/keys", P "/demo/query"};
+    static const char *const paths[] = {P "/demo/pipelines", P "/demo/keys", P "/demo/query"};
     struct kit *k = *state;
     char token[KEY_TEXT_MAX + 1];
 

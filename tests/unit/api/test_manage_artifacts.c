@@ -584,10 +584,11 @@ static void test_retry(void **state)
     snprintf(path, sizeof path, "%s/requests/%s.retry", k->dir, id);
     expect(k, "-", line, "{}", 401, "");
     expect(k, reader, line, "{}", 403, "");
+    expect(k, admin, line, "{}", 403, "");
     expect(k, "", line, "{\"now\":1}", 400, "unknown member");
     assert_int_not_equal(os_stat(path, &st), 0);
     for (unsigned i = 0; i < 2; i++) {
-        expect(k, i == 0 ? "" : admin, line, "{}", 202, "\"asked_for\":\"retry\"");
+        expect(k, "", line, "{}", 202, "\"asked_for\":\"retry\"");
         assert_int_equal(os_stat(path, &st), 0);
     }
     snprintf(line, sizeof line, "POST /api/v1/artifacts/%s/retry", partial);
