@@ -55,7 +55,8 @@ def create(program: str, data: pathlib.Path, files: int) -> None:
     destination = data.with_name("delivered").resolve()
     destination.mkdir()
     with running(program, data) as server:
-        subprocess.run([program, "project", "create", "bench", "--no-require-key", "--directory", destination, "--no-require-checksum",
+        subprocess.run([program, "project", "create", "bench", "--no-require-key", "--directory", destination,
+                        "--no-require-checksum",
                         "--data", data], check=True, capture_output=True)
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             list(pool.map(upload, [data] * files))

@@ -114,7 +114,8 @@ def insert(db: sqlite3.Connection, table: str, count: int, **expressions: str) -
 
 
 def fill_through_api(server: Server) -> None:
-    server.cli("project", "create", "bench", "--no-require-key", "--sink", "directory", "--directory", str(server.directory / "out"))
+    server.cli("project", "create", "bench", "--no-require-key", "--sink", "directory", "--directory",
+               str(server.directory / "out"))
     server.cli("put", __file__, "--project", "bench")
     wait_for(lambda: server.request("/api/v1/status")["artifacts"]["delivery"].get("verified"))
     server.cli("sinks", "pause")

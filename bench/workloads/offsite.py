@@ -71,7 +71,8 @@ def measure(minio: Minio, scale: int) -> dict[str, float]:
         delivered = delivered.resolve()
         delivered.mkdir()
         server.api("projects", {"id": "bench"})
-        server.api("projects", {"id": "files", "artifacts": {"require_key": False, "sink": "directory", "directory": str(delivered)}})
+        server.api("projects", {"id": "files", "artifacts": {"require_key": False, "sink": "directory",
+                                                             "directory": str(delivered)}})
         command = [PROGRAM, "backup", f"s3://{minio.bucket().name}", "--endpoint", minio.url, "--region", minio.region,
                    "--credentials-file", str(keys), "--encryption-key-file", str(key), "--data", str(data), "--json"]
         add(server, EVENTS * scale, MIB * 1024 * scale, MIB * scale, 1)

@@ -23,7 +23,8 @@ def listed(methods, paths):
 
 
 ANYONE = (
-    listed("GET", "/ /console /console/ /console/* /healthz /readyz /api/v1/openapi.json /.well-known/oauth-protected-resource/*")
+    listed("GET", "/ /console /console/ /console/* /healthz /readyz /api/v1/openapi.json "
+                  "/.well-known/oauth-protected-resource/*")
     # What SDKs load is the same for every project. The patterns under /i only report an unknown endpoint.
     | listed("GET", "/api/early_access_features /array/*/config /array/*/config.js /sourceConfig /static/* /static/*/* "
                     "/v1/projects/*/settings")
@@ -32,7 +33,8 @@ ANYONE = (
     | listed("GET", "/api/v1/artifacts/* /api/v1/receipts/* /api/v1/receipts/*/note") | listed("GET PATCH", "/files/*"))
 PUBLIC_TOKEN = (
     listed("GET POST", "/batch /capture /e /engage /i/v0/e /track")
-    | listed("POST", "/i/v0/ai /i/v0/ai/batch /i/v1/ai/events /i/v1/analytics/events /beacon/v1/batch /v1/batch/v1/batch "
+    | listed("POST",
+             "/i/v0/ai /i/v0/ai/batch /i/v1/ai/events /i/v1/analytics/events /beacon/v1/batch /v1/batch/v1/batch "
                      "/v1/import /v1/batch /v1/b /v1/alias /v1/a /v1/group /v1/g /v1/identify /v1/i /v1/page /v1/p "
                      "/v1/screen /v1/s /v1/track /v1/t"))
 # MCP's tools are operations, with their own checks.
@@ -51,9 +53,11 @@ def create_key(server, project, scopes):
 def send(server, method, route, file_id, key):
     """A request for the project `shop` that is valid enough to reach the check of its credential."""
     path = re.sub(r"^(/files|/api/v1/(artifacts|receipts|releases))/\*", rf"\1/{file_id}", route)
-    path = re.sub(r"^(/array|/v1/projects)/\*", rf"\1/{key or 'none'}", path).replace("/projects/*", "/projects/shop").replace("*", "1")
+    path = re.sub(r"^(/array|/v1/projects)/\*", rf"\1/{key or 'none'}",
+                  path).replace("/projects/*", "/projects/shop").replace("*", "1")
     event = {"event": "e", "distinct_id": "u", "userId": "u", "type": "track"}
-    body = json.dumps({} if route.startswith("/api/v1/") else {"api_key": key, "writeKey": key, **event, "batch": [event]})
+    body = json.dumps({} if route.startswith("/api/v1/") else {"api_key": key, "writeKey": key, **event,
+                                                               "batch": [event]})
     headers = {"Content-Type": "application/json", **({"Authorization": f"Bearer {key}"} if key else {})}
     if route.startswith("/files"):
         headers |= {"Tus-Resumable": "1.0.0", "Upload-Length": "1"}

@@ -82,7 +82,8 @@ def test_every_route_matches_its_description(server, workdir):
         call("read-inclusion-proof", 200, accept=accept, event_id=first)
     call("read-consistency-proof", 200, old=1, size=2)
 
-    server.cli("project", "create", "files", "--no-require-key", "--directory", str(workdir), "--no-require-checksum", check=0)
+    server.cli("project", "create", "files", "--no-require-key", "--directory", str(workdir), "--no-require-checksum",
+               check=0)
     tus = {"Tus_Resumable": "1.0.0"}
     call("describe-uploads", 204)
     call("create-upload", 400, **tus, project="missing", Upload_Length=2)

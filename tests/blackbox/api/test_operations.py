@@ -172,7 +172,8 @@ def test_project_manage_sets_no_host_path(api, scope):
 
 
 @pytest.mark.parametrize("scope, project, sees", [("deliveries:read", "files", True), ("artifacts:read", "files", True),
-                                                  ("artifacts:read", "other", False), ("projects:admin", "other", False),
+                                                  ("artifacts:read", "other", False), ("projects:admin", "other",
+                                                                                       False),
                                                   ("deliveries:read", "other", False)])
 def test_deliveries_read_keeps_to_its_project(api, scope, project, sees):
     wait_for(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")

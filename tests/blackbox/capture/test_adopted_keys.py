@@ -60,7 +60,8 @@ def check_token_moves(shared):
 def test_adopting_needs_rights_beyond_the_project(shared):
     project = shared.project()
     administrator = shared.server.cli("key", "create", "--instance", check=0).stdout.split()[-1]
-    for key, status in (project.key("service", "manager", ["project:manage", "projects:admin"]), 403), (administrator, 201):
+    for key, status in (project.key("service", "manager", ["project:manage", "projects:admin"]), 403), (administrator,
+                                                                                                        201):
         headers = {"Authorization": "Bearer " + key}
         assert adopt(project, "phc_of_another_team", headers).status == status
 

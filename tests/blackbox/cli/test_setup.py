@@ -170,7 +170,8 @@ def test_the_proxy_carries_every_api(deployment, files, workdir):
         assert public.request("POST", "/v1/events", batch("first"), token).status == 200
         assert any(b'"first"' in line for line in follower.getresponse())
 
-    receipt = put(workdir, 40 << 20, public.url, TALLYMAN_TOKEN=upload_key(server), CURL_CA_BUNDLE=str(public.authority))
+    receipt = put(workdir, 40 << 20, public.url, TALLYMAN_TOKEN=upload_key(server),
+                  CURL_CA_BUNDLE=str(public.authority))
     assert (receipt["issuer"], receipt["size_bytes"]) == (public.url, 40 << 20)
 
     assert f"{public.url}/console/" in server.cli("console", check=0).stdout

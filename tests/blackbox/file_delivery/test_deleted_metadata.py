@@ -76,7 +76,8 @@ class Projects:
         return self.server.cli(*map(str, args), check=0).stdout
 
     def create(self, project, *options):
-        self.cli("project", "create", project, "--directory", self.place, "--no-require-checksum", "--no-require-key", *options)
+        self.cli("project", "create", project, "--directory", self.place, "--no-require-checksum", "--no-require-key",
+                 *options)
 
     def deliver(self, project, email):
         id = send(self.server, project, email)

@@ -173,7 +173,8 @@ def test_a_new_project_of_the_same_id_starts_its_own_ledger(world):
     files.release(old)
     files.archived(old)
     wait_for(lambda: files.request("DELETE", f"/api/v1/projects/{files.name}").status == 204)
-    world.cli("project", "create", files.name, "--no-require-key", "--directory", files.place, "--retention", "1s", *ARCHIVE)
+    world.cli("project", "create", files.name, "--no-require-key", "--directory", files.place, "--retention", "1s",
+              *ARCHIVE)
     key = files.key("artifacts:release", "deliveries:read")
     assert files.ledger()["parts"] == 0 and files.query(old, key)["error"] == "not_found"
     assert files.release(old, unreleased, new := files.verified(), key=key) == ["unknown", "unknown", "released"]

@@ -31,7 +31,8 @@ def test_metadata_lasts_until_archival(start, receiver, workdir, merged):
     merging = ["--packager", "mergewarc", "--package-target", size, "--package-trigger", size,
                "--package-max-wait", "1h"]
     (workdir / "out").mkdir()
-    cli("project", "set", client.name, "--no-require-key", "--directory", workdir / "out", "--no-require-checksum", *merging * merged)
+    cli("project", "set", client.name, "--no-require-key", "--directory", workdir / "out", "--no-require-checksum",
+        *merging * merged)
     hook, expected = webhook_kit.Hook(client, receiver.url, source="artifacts"), {}
     other_project = webhook_kit.Hook(Client(client.server), receiver.url, source="artifacts")
     for content, (header, metadata) in zip(contents, METADATA.items()):

@@ -34,7 +34,8 @@ def test_a_presigned_url_serves_one_delivered_file_as_an_attachment(start, recei
     keys = workdir / "s3.keys"
     keys.write_text(f"{minio.access_key}\n{minio.secret_key}\n")
     client.server.cli("project", "set", client.name, "--endpoint", minio.url, "--region", minio.region,
-                      "--bucket", bucket.name, "--credentials-file", str(keys), "--no-require-checksum", "--no-require-key",
+                      "--bucket", bucket.name, "--credentials-file", str(keys), "--no-require-checksum",
+                      "--no-require-key",
                       "--identifier", "users/42", "--remote-name", "{{OBJECT_ID}}-{{FILENAME}}", check=0)
     webhook_kit.Hook(client, receiver.url, source="artifacts")
     headers = {**TUS, **BODY, "Upload-Length": str(len(CONTENT)),

@@ -25,7 +25,8 @@ class Site:
     def __init__(self, server):
         self.server, self.disk, self.client = server, server.data.parent, Client(server)
         (self.disk / "out").mkdir()
-        self.cli("project", "set", self.client.name, "--no-require-key", "--directory", self.disk / "out", "--no-require-checksum")
+        self.cli("project", "set", self.client.name, "--no-require-key", "--directory", self.disk / "out",
+                 "--no-require-checksum")
         self.cli("sinks", "pause")
 
     def cli(self, *args, check=0):

@@ -80,7 +80,8 @@ def test_an_optional_token_file_applies_if_it_exists(make_server, workdir, token
     settings.write_text('{"optional_token_file": "token"}')
     server = make_server("--config", str(settings))
     assert statuses(server, {}) == {401} and statuses(server, bearer("secret")) == {200}
-    assert statuses(make_server("--optional-token-file", f"{token_file}-missing", name="other"), bearer("secret")) == {401}
+    assert statuses(make_server("--optional-token-file", f"{token_file}-missing", name="other"),
+                    bearer("secret")) == {401}
 
     (workdir / "empty").touch(0o600)
     unusable = ("serve", "--check-config", "--optional-token-file", str(workdir / "empty"))

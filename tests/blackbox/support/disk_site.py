@@ -48,7 +48,8 @@ class DiskSite:
         name = f"files{len(self.destinations)}"
         self.destinations[name] = (self.disk if local else self.workdir) / name
         self.destinations[name].mkdir()
-        self.cli("project", "create", name, "--no-require-key", "--directory", self.destinations[name], "--no-require-checksum", *options)
+        self.cli("project", "create", name, "--no-require-key", "--directory", self.destinations[name],
+                 "--no-require-checksum", *options)
         return name
 
     def spare_bytes(self):

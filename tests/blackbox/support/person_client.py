@@ -22,7 +22,7 @@ def identify(user, anonymous, **more):
 
 class Persons(Client):
     def send(self, *events, old=False, **options):
-        """Uses the public token, unless a merge is forced. An old one is then rejected and retried, which keeps it old."""
+        """Uses the public token, unless a merge is forced. An old one is rejected and retried, and stays old."""
         forced = [at for at, each in enumerate(events) if each["event"] == "$merge_dangerously"]
         if forced and old:
             self.send(*events[:forced[0]], old=True)
@@ -31,7 +31,8 @@ class Persons(Client):
             assert self.request("POST", f"rejected/{rejected['id']}/retry").status == 200
             self.send(*events[forced[0] + 1:], old=True)
         elif forced:
-            response = self.request("POST", "events", {"events": [{"type": "capture", **each} for each in events]}, **options)
+            response = self.request("POST", "events", {"events": [{"type": "capture", **each} for each in events]},
+                                    **options)
             assert response.status == 200, response.body
         elif events:
             body = {"api_key": self.token, "batch": events, "historical_migration": old}

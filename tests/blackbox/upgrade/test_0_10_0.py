@@ -70,7 +70,7 @@ def test_a_released_export_of_the_history_verifies(upgraded, workdir):
 
 
 def refused_projects(site):
-    """Tries an anonymous upload to both projects that the release left open, and returns those that the status lists."""
+    """Tries an anonymous upload to both projects that were open, and returns those that the status lists."""
     for project in "inbox", "unused":
         refused = site.upload_without_key(project, "reply")
         assert refused.status == 401 and b"--no-require-key" in refused.body

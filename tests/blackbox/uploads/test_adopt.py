@@ -219,7 +219,8 @@ def test_waiting_files_take_the_packager_of_their_new_project(make_server, workd
     wait_for(lambda: "20 files: the project crawl has no destination"
              in server.get("/api/v1/status", unix=True).body.decode())
     (workdir / "place").mkdir()
-    server.cli("project", "create", "crawl", "--no-require-key", "--directory", str(workdir / "place"), "--packager", "mergewarc",
+    server.cli("project", "create", "crawl", "--no-require-key", "--directory", str(workdir / "place"), "--packager",
+               "mergewarc",
                "--package-target", "1GiB", "--package-trigger", "10GiB", "--package-max-wait", "24h", check=0)
     server.cli(*(("sinks", "resume") if paused else ("park", "retry", "--all", "--waiting")), check=0)
     server.cli("artifact", files[0].id, "--wait", str(HANG_SECONDS), check=0)

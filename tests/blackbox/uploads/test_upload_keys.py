@@ -67,7 +67,8 @@ def test_restoring_an_older_backup_does_not_reopen_a_project(make_server, workdi
     server = make_server("--no-engine")
     (workdir / "out").mkdir()
     for name in "closed", "open":
-        server.cli("project", "create", name, "--directory", workdir / "out", "--no-require-key", "--retention=1d", check=0)
+        server.cli("project", "create", name, "--directory", workdir / "out", "--no-require-key", "--retention=1d",
+                   check=0)
     server.cli("project", "create", "opened", "--directory", workdir / "out", check=0)
     server.cli("backup", workdir / "backup", "--keep", "2", check=0)
     server.cli("project", "set", "closed", "--require-key", check=0)
