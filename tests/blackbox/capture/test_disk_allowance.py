@@ -109,8 +109,8 @@ def test_midnight_renews_only_the_allowance_of_a_light_project(server):
 
     noisy, quiet = Client(server), Client(server)
     leave(server, 8)
-    restart_with_clock(server, DAY - time.time() % DAY - 4)
     today = day()
+    restart_with_clock(server, DAY - time.time() % DAY - 4)
     flood(noisy)
     assert send(quiet, events(3000)).status == 200
     if day() != today:
