@@ -14,7 +14,8 @@ from wrong_clock import restart_with_clock
 
 DISK_MIB = 400
 MIB, DAY = 1 << 20, 86400
-pytestmark = [pytest.mark.integration, pytest.mark.no_asan, pytest.mark.parametrize("small_disk", ["ext4"], indirect=True)]
+pytestmark = [pytest.mark.integration, pytest.mark.no_asan,
+              pytest.mark.parametrize("small_disk", ["ext4"], indirect=True)]
 
 
 @pytest.fixture

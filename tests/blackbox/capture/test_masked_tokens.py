@@ -7,9 +7,11 @@ from waiting import wait_for
 
 TOKEN = "Zk3vQ9xT1bLm8RwY2cNd"
 LINK, STARS = f"https://a.example/login?token={TOKEN}", "https://a.example/login?token=" + "*" * len(TOKEN)
-NAMES = ["token", "access_token", "token_hash", "client_secret", "password", "X-Amz-Signature", "sig", "apiKey", "CODE", "jwt"]
+NAMES = ["token", "access_token", "token_hash", "client_secret", "password", "X-Amz-Signature", "sig",
+         "apiKey", "CODE", "jwt"]
 # The part between < and > is masked.
-URLS = [*(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES), *(f"/?a=1{mark}key=<{TOKEN}>" for mark in ("&", "#", "&amp;")),
+URLS = [*(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
+        *(f"/?a=1{mark}key=<{TOKEN}>" for mark in ("&", "#", "&amp;")),
         "/?key=<0123456789abcdef>#top", "/?key=<abcdefghABCDEFGH>", "/?code=<4/0AX4XfWh-a_b.c%2Bd~e>&scope=email",
         f"/?next=%2Flogin%3Ftoken%3D<{TOKEN}>%26page%3D2", f"see /?jwt=<{TOKEN}> and /?sig=<{TOKEN}>",
         "/?key=0123456789abcde", "/?sort_key=created_at_descending", "/?sort_key=name%20descending%2Cdate",
@@ -52,7 +54,8 @@ def test_every_sdk_encoding_is_masked_and_the_token_is_stored_nowhere():
         assert len(rows) == 7 and json.loads(rows[0]["properties"])["$current_url"] == STARS
         assert STARS in running.call("GET", f"{project.api}/persons?distinct_id=d").body.decode()
         assert TOKEN not in json.dumps([rows, project.rejected()])
-        assert not [path for path in running.server.data.glob("tallyman.sqlite*") if TOKEN.encode() in path.read_bytes()]
+        files = running.server.data.glob("tallyman.sqlite*")
+        assert not [path for path in files if TOKEN.encode() in path.read_bytes()]
 
 
 def test_ids_names_and_native_events_keep_their_text(shared):

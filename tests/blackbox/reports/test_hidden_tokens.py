@@ -13,7 +13,8 @@ SECRETS = [TOKEN, "9f86d081884c", "9F86D081884C", "123456789012", "abcdefghijK1"
            "ann@example.org", "ann%40example.org", "ann%2540example.org", "ann%40example%2Eorg"]
 ORDINARY = ["/", "/products/iphone15promax", "/blog/year2024review", "/k3vq9xt1blm8rwy2cnd", "/Zk3vQ9xT1bL",
             "/internationalizations", "/AboutOurCompany", "/abcdefabcdef", "/@ann.smith", "/%40ann.smith",
-            "/react@18.2.0", "/My%20Photographs", "/%D0%9Fabcdefghijk", "/café/2024-01-02-a-long-title", "MainActivity2"]
+            "/react@18.2.0", "/My%20Photographs", "/%D0%9Fabcdefghijk", "/café/2024-01-02-a-long-title",
+            "MainActivity2"]
 PAGES = {**{f"/reset/{secret}": "/reset/:id" for secret in SECRETS}, **{path: path for path in ORDINARY},
          f"/#/reset/{TOKEN}": "/#/reset/:id", f"/a/{TOKEN}/{TOKEN}/year2024review": "/a/:id/:id/year2024review",
          "/iPhone15ProMax": "/:id"}
@@ -21,7 +22,8 @@ PAGES = {**{f"/reset/{secret}": "/reset/:id" for secret in SECRETS}, **{path: pa
 
 def view(path, second):
     return {"type": "page", "name": path, "anonymousId": "ann", "timestamp": f"2025-03-03T12:00:{second:02}Z",
-            "context": {"sessionId": path, "page": {"path": path.partition("#")[0], "url": f"https://a.example/{path[1:]}"}}}
+            "context": {"sessionId": path,
+                        "page": {"path": path.partition("#")[0], "url": f"https://a.example/{path[1:]}"}}}
 
 
 @pytest.mark.costly

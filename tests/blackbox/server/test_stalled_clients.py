@@ -49,7 +49,8 @@ class Site:
         return Answer(connection.getresponse()).status
 
     def body(self, events, size):
-        return {"api_key": self.token, "batch": [{"event": "e", "distinct_id": "u", "properties": {"a": "x" * size}}] * events}
+        one = {"event": "e", "distinct_id": "u", "properties": {"a": "x" * size}}
+        return {"api_key": self.token, "batch": [one] * events}
 
     def others_get_in(self, name, headers=()):
         statuses = [self.post("/batch", self.body(*shape)) for shape in ((1, 10), (1, 100_000), (20, 500_000))]
@@ -105,7 +106,8 @@ def test_stalled_connections_leave_room_for_others(site):
 
 def test_a_proxy_s_clients_are_told_apart_only_if_it_is_trusted(make_server, stack):
     for name, proxies, expected in (("trusted", OTHER, 200), ("untrusted", "127.0.0.1", 503)):
-        site = Site(make_server(*PATIENT, "--body-budget-bytes", "16MiB", "--trusted-proxies", proxies, name=name), stack)
+        server = make_server(*PATIENT, "--body-budget-bytes", "16MiB", "--trusted-proxies", proxies, name=name)
+        site = Site(server, stack)
         site.stall(15, f"X-Forwarded-For: 192.0.2.1\r\nContent-Length: {MIB}\r\n\r\n{{", OTHER)
         wait_for(lambda site=site: site.held_mib() == 15)
         assert site.post("/batch", site.body(1, 100_000), {"X-Forwarded-For": "192.0.2.2"}) == expected
@@ -132,8 +134,8 @@ def test_only_the_largest_holder_loses_a_body_and_only_when_memory_is_short(make
 
 def test_a_stranger_cannot_end_an_append(make_server, stack):
     site = Site(make_server(*PATIENT, "--body-budget-bytes", "1MiB"), stack)
-    site.connect("127.0.0.1").sendall(b"POST /v1/events HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
-                                      b"Content-Length: 900000\r\n\r\n{")
+    site.connect("127.0.0.1").sendall(b"POST /v1/events HTTP/1.1\r\nHost: localhost\r\n"
+                                      b"Content-Type: application/json\r\nContent-Length: 900000\r\n\r\n{")
     wait_for(lambda: site.held_mib() > 0.8)
     assert site.post("/batch", site.body(1, 100_000)) == 503
     assert site.server.metric("tallyman_http_evicted_total") == 0
