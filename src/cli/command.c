@@ -278,7 +278,7 @@ static int assign_options(struct parser *p, uint32_t bit)
     return EXIT_DONE;
 }
 
-/* Operands after an option are no repetitions: they may be the rest of its value, without quotes. */
+/* Operands after an option are no repetitions: they may be the rest of its unquoted value. */
 static unsigned count_repetitions(char **argv, const struct args *args, unsigned next)
 {
     unsigned count = 0;

@@ -8,7 +8,7 @@
 #include "worker/job.h"
 
 #define ERASURE_POLL_MS    100u
-#define ERASURE_SLOW_MS    1000u /* between polls of ClickHouse, and while something is in the way */
+#define ERASURE_SLOW_MS    1000u /* between polls of ClickHouse, and during an obstacle */
 #define ERASURE_STALLED_MS 60000
 
 /* Each job has its own subject. */
