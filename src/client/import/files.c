@@ -411,8 +411,9 @@ void import_files_read(struct import_files *run, int fd, const char *name)
     } else if (memcmp(magic, "PAR1", sizeof magic) == 0) {
         end_file(&f, import_parquet_read(run->parquet, fd, name, add_text, &f, &e), &e);
     } else {
-        int r = text_file_open(&text, fd, name, &e);
+        int r = text_file_check_compressed(fd, name, &e);
 
+        r = r != 0 ? r : text_file_open(&text, fd, name, &e);
         end_file(&f, r != 0 ? r : read_text(&f, text, size, &e), &e);
         text_file_close(text);
     }

@@ -75,13 +75,14 @@ def test_invalid_lines_are_reported_with_their_numbers(shared, workdir):
 
 def test_an_unreadable_file_does_not_stop_the_others(shared, workdir):
     files = {"cut": gzip.compress((line() + line("partial")).encode(), 0)[:-20],
+             "flipped": gzip.compress(line("a1").encode(), 0).replace(b"a1", b"a2"),
              "list": f"[{line('listed')},{{".encode()}
     for name, content in files.items():
         (workdir / name).write_bytes(content)
     totals, messages = run(shared.server, shared.project(), *(workdir / name for name in [*files, "absent"]),
                            SAMPLES[0], check=1)
-    assert totals == (5, 0, 0)
-    assert all(word in messages for word in ("gzip", "list is truncated", "absent")), messages
+    assert totals == (4, 0, 0)
+    assert all(word in messages for word in ("gzip data is truncated", "gzip data is damaged", "list is truncated", "absent")), messages
 
 
 def test_archives_and_tables_are_named_instead_of_being_read_as_lines(shared, workdir):
