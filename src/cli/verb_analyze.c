@@ -20,15 +20,17 @@ static bool is_unused(const struct field *column, struct slice rows)
 }
 
 /* Prints one list of an operation's response. Its column `value` gets a heading, or is left out,
- * and so are unused columns at the end. */
+ * and so are unused lists, and unused columns at the end. */
 static bool print_list(const struct field *members, struct slice rows, const char *heading)
 {
-    struct field columns[10] = {{0}};
+    struct field columns[12] = {{0}};
     size_t count = 0;
 
     members += heading == NULL;
-    for (; members[count].name != NULL && count + 1 < sizeof columns / sizeof *columns; count++) {
-        columns[count] = members[count];
+    for (; members->name != NULL && count + 1 < sizeof columns / sizeof *columns; members++) {
+        if (members->type != FIELD_TEXTS || !is_unused(members, rows)) {
+            columns[count++] = *members;
+        }
     }
     while (count > 1 && is_unused(&columns[count - 1], rows)) {
         columns[--count] = (struct field){0};

@@ -23,6 +23,7 @@ static const struct task tasks[] = {
      .operation = "get-trend", "points"},
     {"tallyman_funnel", "Measure a funnel",
      "Count the persons who send a series of events in order, optionally by a property. "
+     "Of the dropped, the open can still convert. "
      "list_persons names them.",
      .operation = "get-funnel", "steps"},
     {"tallyman_retention", "Measure retention",

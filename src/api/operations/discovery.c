@@ -147,7 +147,8 @@ static int query_catalog(struct call *call, struct err *e)
 
 static int send_catalog(struct call *call, struct err *e)
 {
-    static const char *const names[] = {"name", "count", "first_seen", "last_seen", "properties"};
+    static const char *const names[] = {"name",      "count",      "first_seen",
+                                        "last_seen", "properties", "group_types"};
     struct slice result = buf_slice(&call->scratch), row = SLICE("{}");
     struct json_iter rows = json_iter_array(member(result, "data"));
     int64_t rank = call_input(call, "after")->number;
@@ -209,6 +210,7 @@ static const struct field event[] = {
           "The " PROPERTIES_MAX " most common in a sample of up to " SAMPLE_PER_DAY
           " events per day",
           .members = property),
+    FIELD(TEXTS, "group_types", "The keys of $groups in that sample. Reports take $groups.TYPE"),
     {0}};
 static const struct field catalog_output[] = {
     FIELD(OBJECTS, "events", "The most frequent names first", .members = event),

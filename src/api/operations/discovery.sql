@@ -16,8 +16,9 @@ sampled AS (
   WHERE label IN (SELECT event FROM totals)
   LIMIT {{sample per day}} BY label, toDate(timestamp)),
 listed AS (
-  SELECT event, arraySort(groupArray((key, multiIf(kinds = 0, 'null', bitCount(kinds) > 1, 'mixed',
-    ['number', 'string', 'object', 'array', 'boolean'][bitPositionsToArray(kinds)[1] + 1])))) AS pairs
+  SELECT event, arraySort(groupArrayIf((key, multiIf(kinds = 0, 'null', bitCount(kinds) > 1, 'mixed',
+      ['number', 'string', 'object', 'array', 'boolean'][bitPositionsToArray(kinds)[1] + 1])), NOT is_group)) AS pairs,
+    arraySort(groupArrayIf(key, is_group)) AS group_types
   FROM ({{frequent properties}})
   GROUP BY event)
 SELECT if(startsWith(event, char(0)), '', event) AS name,
@@ -25,7 +26,7 @@ SELECT if(startsWith(event, char(0)), '', event) AS name,
   n AS count,
   concat(replaceOne(toString(first), ' ', 'T'), 'Z') AS first_seen,
   concat(replaceOne(toString(last), ' ', 'T'), 'Z') AS last_seen,
-  CAST(pairs, 'Array(Tuple(name String, type String))') AS properties,
+  CAST(pairs, 'Array(Tuple(name String, type String))') AS properties, group_types,
   toUInt32(length(chosen)) AS found
 FROM totals LEFT JOIN listed USING event
 ORDER BY n DESC, name, type
@@ -46,20 +47,20 @@ ORDER BY n DESC, event
 LIMIT wanted + 1 OFFSET skipped
 
 -- There can be millions of names, if they contain IDs. So events with the same names and types count twice at most,
--- and the event names share a budget of properties. `kinds` has a bit for each JSON type.
+-- and the event names share a budget of properties. `kinds` has a bit for each JSON type, and 32 marks a key of $groups.
 -- name: frequent properties
-SELECT event, key, groupBitOr(kind) AS kinds
+SELECT event, key, kind = 32 AS is_group, groupBitOr(kind) AS kinds
 FROM (
   SELECT event, key, kind
   FROM (
-    WITH JSONExtractKeysAndValuesRaw(properties) AS pairs
-    SELECT toLowCardinality(event) AS event, pairs.1 AS keys,
-      arrayMap(json -> toUInt8(transform(left(json, 1), ['n', '"', '{', '[', 't', 'f'], [0, 2, 4, 8, 16, 16], 1)), pairs.2)
-        AS key_kinds
+    WITH JSONExtractKeysAndValuesRaw(properties) AS pairs, JSONExtractKeys((pairs.2)[indexOf(pairs.1, '$groups')]) AS types
+    SELECT toLowCardinality(event) AS event, arrayConcat(pairs.1, types) AS keys,
+      arrayResize(arrayMap(json -> toUInt8(transform(left(json, 1), ['n', '"', '{', '[', 't', 'f'], [0, 2, 4, 8, 16, 16], 1)),
+        pairs.2), length(keys), 32) AS key_kinds
     FROM sampled
     LIMIT 2 BY event, cityHash64(keys, key_kinds))
   ARRAY JOIN keys AS key, key_kinds AS kind
   LIMIT (SELECT intDiv(500000, greatest(count(), 1)) FROM totals)::UInt64 BY event)
-GROUP BY event, key
+GROUP BY event, key, is_group
 ORDER BY event, count() DESC, key
 LIMIT {{properties max}} BY event

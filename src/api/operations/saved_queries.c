@@ -10,10 +10,10 @@
 #define REPORTS_PATH PROJECT_PATH "/saved-reports"
 
 static const char *const kinds[] = {"traffic", "trend", "funnel", "retention", NULL};
-static const char *const measures[] = {"events",          "persons", "sum",      "mean",
-                                       "visitors",        "views",   "sessions", "bounce_rate",
-                                       "session_seconds", NULL};
-enum { FIRST_OF_SUMS = 2, FIRST_OF_TRAFFIC = 4 }; /* indexes of measures */
+static const char *const measures[] = {
+    "events",   "persons", "sum",      "mean",        "median",          "p75",
+    "visitors", "views",   "sessions", "bounce_rate", "session_seconds", NULL};
+enum { FIRST_OF_SUMS = 2, FIRST_OF_TRAFFIC = 6 }; /* indexes of measures */
 
 static struct slice member_or_null(struct slice report, const char *name)
 {

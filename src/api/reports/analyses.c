@@ -1,4 +1,4 @@
-/* Trends, funnels and retention, by person. analyses.sql has their statements.
+/* Trends, funnels and retention, by person or by account. analyses.sql has their statements.
  *
  * Each is written for the events and, if the session table has all the properties that it names,
  * again for that table. */
@@ -13,13 +13,15 @@
 
 SQL_FILE(analyses_sql, "src/api/reports/analyses.sql");
 
-#define VALUES_MAX        40           /* of a statement */
+#define VALUES_MAX        48           /* of a statement */
 #define VIEWS_LOOK_BACK_S 86400        /* as in {{viewed pages}} */
 #define LOOK_BACK_S       (31 * 86400) /* as in {{attributed}} */
 
+#define GROUP_PREFIX "$groups."
+
 /* In the order of enum measure. */
 static const char *const rankings[] = {"{{by persons}}", "{{by events}}", "{{by sum}}",
-                                       "{{by mean}}"};
+                                       "{{by mean}}",    "{{by median}}", "{{by p75}}"};
 
 enum source { SOURCE_EVENTS, SOURCE_EVENTS_OF_PARTS, SOURCE_PARTS };
 
@@ -30,8 +32,9 @@ struct writer {
     bool needs_viewed_pages, needs_ids;
     bool may_match_errors; /* only they can have a random ID, whose sign has no property column */
     bool first_is_view, last_is_view; /* of the event names so far */
-    const char *session_value;        /* the SQL of a breakdown by the session's origin, or NULL */
-    struct buf value, profile_value, summed, conditions;
+    const char *session_value;        /* the SQL of a breakdown by a visit's origin, or NULL */
+    int64_t overrun_s;                /* as in analyses.sql */
+    struct buf account, value, profile_value, summed, conditions;
     struct buf choice;              /* the condition of a list of persons; empty for a report */
     struct buf matches;             /* the events of a part that have one of the names */
     struct slice names[EVENTS_MAX]; /* a trend's event or events */
@@ -62,6 +65,11 @@ static const struct sql_value session_values[] = {
     {"$session_campaign", .sql = "utm_campaign"},
     {"$session_source", .sql = "utm_source"},
     {"$session_medium", .sql = "utm_medium"},
+    {"$first_channel", .sql = "{{channel}}"},
+    {"$first_referrer", .sql = "{{origin's owner}}"},
+    {"$first_campaign", .sql = "utm_campaign"},
+    {"$first_source", .sql = "utm_source"},
+    {"$first_medium", .sql = "utm_medium"},
     {0}};
 
 /* Computed from other properties, unless the event has one of that name. */
@@ -82,10 +90,26 @@ static const char *session_value_of(struct slice key)
     return sql_of(session_values, key);
 }
 
+static void put_group(struct buf *sql, struct slice type)
+{
+    struct buf literal = {0};
+
+    statement_put_string(&literal, type);
+    sql_expand(
+        sql, "{{group}}",
+        &(struct sql_scope){analyses_sql, SQL_VALUES({"group type", .text = &literal}), NULL});
+    sql->failed |= literal.failed;
+    buf_free(&literal);
+}
+
 static void put_json_property(struct buf *sql, struct slice key)
 {
     const char *derived = sql_of(derived_properties, key);
 
+    if (slice_starts(key, SLICE(GROUP_PREFIX))) {
+        put_group(sql, slice_from(key, strlen(GROUP_PREFIX)));
+        return;
+    }
     if (derived == NULL) {
         filter_put_property(sql, "properties", key);
         return;
@@ -130,7 +154,13 @@ static int put_property(struct writer *w, struct buf *sql, struct slice key, boo
     size_t i = 0, count = sizeof usual_properties / sizeof *usual_properties;
 
     if (session_value_of(key) != NULL) {
-        return err_set(e, ERR_INVALID_REQUEST, "%.*s can be a breakdown, but not a filter",
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "%.*s can be a breakdown, but not a filter or count_by", (int)key.len,
+                       key.ptr);
+    }
+    if (analysis_unit_of(key) != INTERVAL_DAY) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "%.*s can only be a funnel's breakdown; a trend or retention takes interval",
                        (int)key.len, key.ptr);
     }
     while (i < count && !slice_eq(key, slice_cstr(usual_properties[i].key))) {
@@ -289,11 +319,26 @@ static int put_breakdown(struct writer *w, struct err *e)
         put_with_names(w, &w->value, "{{event name}}");
         return 0;
     }
-    if (breakdown->given && w->session_value == NULL) {
+    if (breakdown->given && w->session_value == NULL && !analysis_is_over_time(w->call)) {
         return put_property(w, &w->value, breakdown->text, w->first_is_view, e);
     }
     buf_put_cstr(&w->value, "''");
     return 0;
+}
+
+static const char *attribution_of(const struct writer *w)
+{
+    if (w->session_value == NULL) {
+        return "";
+    }
+    return analysis_credits_first_view(w->call) ? "{{attributed to the first view}}"
+                                                : "{{attributed}}";
+}
+
+/* Whether a trend's totals say when each value occurred. */
+static bool dates_values(const struct writer *w)
+{
+    return slice_eq(optional_text(w->call, "breakdown"), SLICE("$error"));
 }
 
 /* `more` has the report, its list of persons, the names that w->conditions defines, and the
@@ -308,8 +353,11 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
     bool on_events = w->source == SOURCE_EVENTS, unfolded = w->source == SOURCE_EVENTS_OF_PARTS;
     /* ClickHouse cannot send a time before 1973 to a shard. */
     bool has_beginning = out->since_s > SESSION_TIME_MIN;
-    char limit[24];
+    bool by_account = w->account.len != 0;
+    char limit[24], overrun[24];
 
+    out->joins_parts = by_session;
+    (void)snprintf(overrun, sizeof overrun, "%lld", (long long)w->overrun_s);
     (void)snprintf(limit, sizeof limit, "%lld",
                    (long long)call_input(w->call, "persons_limit")->number);
     struct sql_value values[VALUES_MAX] = {
@@ -321,8 +369,13 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
         {"last ID", .sql = w->needs_ids ? "argMax(extra, micros)" : "''"},
         {"for a viewer", .sql = w->needs_viewed_pages ? "{{viewed pages}}\n" : ""},
         {"source", .sql = on_events ? "{{from events}}" : "{{from parts}}"},
-        {"sessions", .sql = by_session ? "{{attributed}}" : ""},
-        {"matched", .sql = by_session ? "attributed" : "selected"},
+        {"overrun", .sql = overrun},
+        {"sessions", .sql = attribution_of(w)},
+        {"events of persons", .sql = by_session ? "attributed" : "selected"},
+        {"account", "''", by_account ? &w->account : NULL},
+        {"by account", .sql = by_account ? "{{accounts}}\n" : ""},
+        {"matched", .sql = by_account ? "accounts" : "{{events of persons}}"},
+        {"occurrence", .sql = dates_values(w) ? "{{occurrence of an error}}" : "''"},
         {"session value", .sql = w->session_value},
         {"value", .text = &w->value},
         {"profile value", .text = &w->profile_value},
@@ -349,11 +402,10 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
     }
     struct slice *sql = on_events ? &out->on_events : &out->on_parts;
     int r = analysis_write(w->call, analyses_sql,
-                           "{{for a viewer}}{{source}}\n{{sessions}}\n{{result}}",
+                           "{{for a viewer}}{{source}}\n{{sessions}}\n{{by account}}{{result}}",
                            w->may_match_errors ? values + 1 : values, sql, e);
 
     out->columns = *sql;
-    out->joins_parts = by_session;
     return r;
 }
 
@@ -378,12 +430,19 @@ static int write_trend(struct writer *w, struct err *e)
     }
     r = r != 0 ? r : put_filters(w, call_input(w->call, "filters")->text, e);
     buf_put_cstr(&w->conditions, " AS hits");
+    const char *percentiles = many ? "{{percentiles of cells}}" : "{{percentiles of events}}";
     const struct sql_value *more = SQL_VALUES(
         {"report", .sql = "{{trend}}"}, {"its persons", .sql = "{{persons of a trend}}"},
         {"condition names", .sql = "hits"}, {"any condition", .sql = "hits > 0"},
         {"ranking", .sql = rankings[call_input(w->call, "rank_by")->number]},
         {"rest row", .sql = analysis_breakdown(w->call) != NULL ? "{{figures of the rest}}" : "[]"},
         {"adds up", .sql = sum->given ? "1" : "0"},
+        {"percentiles", .sql = sum->given ? percentiles : "[nan, nan]"},
+        {"numbers of a cell", .sql = sum->given ? "groupArray(number_in(extra))" : "0"},
+        {"and ends of a cell",
+         .sql = dates_values(w) ? ", min(occurrence) AS earliest, max(occurrence) AS latest" : ""},
+        {"ends of a value", .sql = dates_values(w) ? "[min(earliest), max(latest)]" : "['']"},
+        {"and occurrences", .sql = dates_values(w) ? "{{occurrence columns}}" : ""},
         {"counts", .sql = many ? "{{counts of the top values}}" : "{{counts of all values}}"});
     return r != 0 ? r : write_statement(w, more, e);
 }
@@ -396,10 +455,10 @@ static int write_funnel(struct writer *w, struct err *e)
         json_iter_array(step_filters->given ? step_filters->text : SLICE("[]"));
     struct buf names = {0}, tests = {0};
     struct slice name, filter;
-    char window[24];
     int r = 0;
 
     w->needs_each_event = true;
+    w->overrun_s = call_input(w->call, "window_seconds")->number;
     for (unsigned i = 0; r == 0 && json_next_element(&steps, &name); i++) {
         r = call_unescape(w->call, name, &name, e);
         buf_put_cstr(&names, i == 0 ? "" : ", ");
@@ -408,6 +467,7 @@ static int write_funnel(struct writer *w, struct err *e)
         buf_printf(&w->conditions, "%s%u * (", i == 0 ? "toUInt16(" : ")\n      + ", 1u << i);
         put_event(w, name);
         if (r == 0 && i == 0) {
+            buf_put_cstr(&w->conditions, " AND time < toDateTime64(until, 6)");
             r = put_filters(w, call_input(w->call, "filters")->text, e);
         }
         if (r == 0 && json_next_element(&filters, &filter)) {
@@ -415,16 +475,21 @@ static int write_funnel(struct writer *w, struct err *e)
         }
     }
     buf_put_cstr(&w->conditions, ")) AS steps");
-    (void)snprintf(window, sizeof window, "%lld",
-                   (long long)call_input(w->call, "window_seconds")->number);
     w->needs_ids |= call_input(w->call, "list_dropped")->number != 0;
-    bool broken_down = analysis_breakdown(w->call) != NULL;
+    /* A list for all intervals together has each person once. */
+    bool over_time = analysis_is_over_time(w->call) &&
+                     (w->choice.len == 0 || call_input(w->call, "value")->given);
+    bool by_value = analysis_breakdown(w->call) != NULL && !over_time;
+    const char *value = by_value ? "{{value at the counted start}}" : "''";
     const struct sql_value *more = SQL_VALUES(
-        {"values by start", .sql = broken_down ? "groupArrayIf((tick, value), s = 0)" : "[]"},
-        {"value of the attempt", .sql = broken_down ? "{{value at the counted start}}" : "''"},
-        {"report", .sql = "{{funnel}}"}, {"its persons", .sql = "{{persons of a funnel}}"},
-        {"condition names", .sql = "steps"}, {"any condition", .sql = "steps > 0"},
-        {"step names", .text = &names}, {"step tests", .text = &tests}, {"window", .sql = window});
+        {"values by start", .sql = by_value ? "groupArrayIf((tick, value), s = 0)" : "[]"},
+        {"value of the attempt", .sql = over_time ? "start_of(slot, first_day)" : value},
+        {"cohort", .sql = over_time ? "{{cohorts in reach}}" : "toUInt32(0)"},
+        {"cut", .sql = over_time ? "" : "ORDER BY {{largest first}}\n  LIMIT wanted"},
+        {"order", .sql = over_time ? "item" : "{{largest first}}"}, {"report", .sql = "{{funnel}}"},
+        {"its persons", .sql = "{{persons of a funnel}}"}, {"condition names", .sql = "steps"},
+        {"any condition", .sql = "steps > 0"}, {"step names", .text = &names},
+        {"step tests", .text = &tests}, {"window", .sql = "{{overrun}}"});
     r = r != 0 ? r : write_statement(w, more, e);
     buf_free(&names);
     buf_free(&tests);
@@ -466,6 +531,19 @@ static int write_retention(struct writer *w, struct err *e)
     return r != 0 ? r : write_statement(w, more, e);
 }
 
+static int put_account(struct writer *w, struct err *e)
+{
+    const struct input *count_by = call_input(w->call, "count_by");
+
+    if (!count_by->given) {
+        return 0;
+    }
+    /* A sample of persons would split accounts. */
+    ((struct analysis *)w->call->state)->report.exact = true;
+    w->needs_events = true;
+    return put_property(w, &w->account, count_by->text, false, e);
+}
+
 typedef int write_fn(struct writer *w, struct err *e);
 
 static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
@@ -482,12 +560,14 @@ static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
     if (by_profile->given) {
         filter_put_property(&w->profile_value, "profile", by_profile->text);
     }
-    int r = writer(w, e);
+    int r = put_account(w, e);
+    r = r != 0 ? r : writer(w, e);
     if (r == 0 && w->source == SOURCE_EVENTS && !w->matches.failed) {
         const char *copy = arena_copy(w->call->arena, buf_slice(&w->matches));
 
         report->matches = slice_of(copy, copy != NULL ? w->matches.len : 0);
     }
+    buf_free(&w->account);
     buf_free(&w->value);
     buf_free(&w->profile_value);
     buf_free(&w->summed);
@@ -511,10 +591,18 @@ static int query_with(struct call *call, write_fn *writer, int64_t intervals_max
         r = write_for_source(&w, writer, e);
     }
     struct query_report *report = &((struct analysis *)call->state)->report;
-    if (report->joins_parts && report->since_s > SESSION_TIME_MIN) {
+    report->until_s += w.overrun_s;
+    if (analysis_credits_first_view(call)) {
+        report->since_s = SESSION_TIME_MIN;
+        report->until_s = SESSION_TIME_MAX;
+    } else if (report->joins_parts && report->since_s > SESSION_TIME_MIN) {
         report->since_s -= LOOK_BACK_S;
     } else if (w.needs_viewed_pages && report->since_s > SESSION_TIME_MIN) {
         report->since_s -= VIEWS_LOOK_BACK_S;
+    }
+    /* The visits can come from the session table, although the counted events cannot. */
+    if (report->joins_parts && w.needs_events) {
+        report->on_parts = report->on_events;
     }
     /* A shard cannot look up all shards' views while it reads its events. */
     if (w.needs_viewed_pages) {

@@ -11,7 +11,14 @@
 
 /* The choices of the inputs `cohort` and `rank_by`. */
 enum cohort { COHORT_FIRST_IN_PERIOD, COHORT_FIRST_EVER };
-enum measure { MEASURE_PERSONS, MEASURE_EVENTS, MEASURE_SUM, MEASURE_MEAN };
+enum measure {
+    MEASURE_PERSONS,
+    MEASURE_EVENTS,
+    MEASURE_SUM,
+    MEASURE_MEAN,
+    MEASURE_MEDIAN,
+    MEASURE_P75
+};
 
 /* Return one of these from prepare. analyses_api.c defines and checks their inputs. */
 int analyses_run_trend(struct call *call, struct err *e) MUST_CHECK;

@@ -1,19 +1,20 @@
--- Trends, funnels and retention. Each reads `selected` or `attributed`, which have a row for each event or part of a session.
+-- Trends, funnels and retention. Each reads `selected`, `attributed` or `accounts`, which have a row for each event or part of a session.
 
 -- ---- The sources ----
 
 -- `extra` is the property that a trend adds up, or the distinct ID for a list of persons.
+-- Only a funnel has an {{overrun}}: the seconds after the period in which its later steps count.
 -- name: from events
 selected AS (
   SELECT if(linked = 0, sender, linked) AS actor, by_person AND NOT {{stands for nobody}} AS personal,
-    session_key, time, micros, {{joined value}} AS value, extra, {{condition names}}
+    session_key, time, micros, {{joined value}} AS value, extra, account, occurrence, {{condition names}}
   FROM (
     WITH {{event aliases}}{{and the page}}
     SELECT sender, by_person, session_key, timestamp AS time, toUnixTimestamp64Micro(timestamp) AS micros,
-      {{value}} AS own_value, {{extra}} AS extra,
+      {{value}} AS own_value, {{extra}} AS extra, cityHash64({{account}}) AS account, {{occurrence}} AS occurrence,
       {{conditions}}
     FROM events
-    WHERE {{late enough}} AND timestamp < until AND ({{any condition}}) AND NOT is_crawler
+    WHERE {{late enough}} AND timestamp < until + {{overrun}} AND ({{any condition}}) AND NOT is_crawler
       AND {{host is kept}} AND {{path is kept}}) AS e
   LEFT ANY JOIN {{links}} USING (sender)
   WHERE (share = 1 OR actor % share = 0) AND {{profile is kept}}),
@@ -28,7 +29,7 @@ selected AS (
     {{conditions}}
   FROM parts LEFT ANY JOIN {{links}} USING (sender)
   {{each event}}
-  WHERE {{late enough}} AND began < toDateTime64(until, 6) AND ({{any condition}}) AND device_type != '$crawler'
+  WHERE {{late enough}} AND began < toDateTime64(until + {{overrun}}, 6) AND ({{any condition}}) AND device_type != '$crawler'
     AND (share = 1 OR actor % share = 0) AND {{profile is kept}}),
 
 -- name: links with profile values
@@ -41,14 +42,26 @@ selected AS (
 -- name: grouped path
 if(page_group(page) = page, pathname, page_group(page))
 
--- $error: the first exception's type and message, with a * for each email address, ID and long number. Short numbers
--- stay, because they are status and error codes. $exception_fingerprint is not used, since only PostHog's server adds it,
--- nor are the frames, whose minified names change with each build. error_occurrences.js has the same expression.
+-- $groups.TYPE. Segment's groups have no type.
+-- name: group
+ifNull(nullIf(JSONExtractString(properties, '$groups', {{group type}}), ''), JSONExtractString(context, 'groupId'))
+
+-- $error: the first exception's type and message. $exception_fingerprint is not used, since only PostHog's server adds it,
+-- nor are the frames, whose minified names change with each build.
 -- name: error
-leftUTF8(replaceRegexpAll(arrayStringConcat(arrayFilter(piece -> piece != '', [
-    JSONExtractString(properties, '$exception_list', 1, 'type'),
-    leftUTF8(JSONExtractString(properties, '$exception_list', 1, 'value'), 1000)]), ': '),
-  '[\\w.+-]+@[\\w.-]+|\\b[0-9a-f][0-9a-f-]{7,}\\b|\\d{4,}', '*'), 200)
+leftUTF8(arrayStringConcat(arrayFilter(piece -> piece != '', [
+    JSONExtractString(properties, '$exception_list', 1, 'type'), {{message without IDs}}]), ': '), 200)
+
+-- These become a *, in this order: the hash in a bundle's name; email addresses and hexadecimal IDs; long words with a digit,
+-- and long numbers. Short numbers stay, because they are status and error codes.
+-- A pattern cannot look ahead for the digit, so \x01 first marks every long word.
+-- name: message without IDs
+replaceAll(replaceRegexpAll(replaceRegexpAll(replaceRegexpAll(replaceRegexpAll(
+      leftUTF8(JSONExtractString(properties, '$exception_list', 1, 'value'), 1000),
+      '-[\\w-]{8}([.](?:js|css))\\b', '-*\\1'),
+      '[\\pL\\pN_.+-]+@[\\pL\\pN.-]+[.]\\pL{2,}|(\\b|_)(?:0[xX])?[[:xdigit:]][[:xdigit:]-]{7,}(\\b|_)', '\\1*\\2'),
+      '[[:alnum:]]{14,}', '\x01\\0'),
+      '\x01[[:alpha:]]*\\d[[:alnum:]]*|\\d{4,}', '*'), '\x01', '')
 
 -- $download: the address of the clicked link, without its query and fragment, if its path ends in a file type.
 -- The chain begins at the clicked element, and has a link within the site only as href="/guide.pdf".
@@ -73,7 +86,7 @@ viewed_pages AS (
     SELECT page, pathname
     FROM parts LEFT ANY JOIN links USING (sender)
     ARRAY JOIN pages AS page, pathnames AS pathname
-    WHERE viewed AND began >= toDateTime64(since - 86400, 6) AND began < toDateTime64(until, 6)
+    WHERE viewed AND began >= toDateTime64(since - 86400, 6) AND began < toDateTime64(until + {{overrun}}, 6)
       AND device_type != '$crawler' AND {{profile is kept}}
     GROUP BY page, pathname)),
 
@@ -110,6 +123,22 @@ attributed AS (
     FROM all_sessions WHERE is_visit) AS latest
     USING (actor, micros)),
 
+-- For a breakdown by the origin of the person's earliest view, whatever the period.
+-- name: attributed to the first view
+attributed AS (
+  SELECT * EXCEPT (earliest) REPLACE (earliest AS value)
+  FROM selected LEFT ANY JOIN (
+    SELECT if(linked = 0, sender, linked) AS actor, argMin({{session value}}, {{by beginning}}) AS earliest
+    FROM parts LEFT ANY JOIN links USING (sender)
+    WHERE viewed AND device_type != '$crawler'
+    GROUP BY actor) AS firsts USING (actor)),
+
+-- With count_by, an account takes the place of the person, whose profile and origin have been read by now.
+-- name: accounts
+accounts AS (
+  SELECT account AS actor, account != cityHash64('') AS personal, time, micros, value, extra, occurrence, {{condition names}}
+  FROM {{events of persons}}),
+
 -- ---- Trend ----
 
 -- An event's name in `events` and `event_breakdown`. A Segment view's own name can be a path with a secret, which
@@ -120,8 +149,8 @@ multiIf({{name is listed}}, name, type = 'page', '$pageview', type = 'screen', '
 -- name: listed unless a viewed path
 name IN {{listed names}} AND NOT (viewed AND page_group(name) != name)
 
--- k is 0 for the totals. They are a row, and also columns of the next one, because the longest trend has no
--- rows to spare within the default limit. Without a breakdown, a row of zeros stands in for no events.
+-- k is 0 for the totals. They are a row, and also one column of the next, because the longest trend has no rows and few
+-- bytes to spare within the default limits. Without a breakdown, a row of zeros stands in for no events.
 -- `figures` are a value's events, sum, count of numbers and count of texts, and `rest` those of the values beyond the limit.
 -- name: trend
 text -> ifNotFinite(toFloat64OrNull(text), NULL) AS number_in,
@@ -129,7 +158,7 @@ counted AS (
   {{counts}}
   UNION ALL
   SELECT '' AS value, 0 AS k, 0 AS n, 0 AS u, NULL AS added, 0 AS numbers, 0 AS texts, 1 AS known_values,
-    [] AS known_figures
+    [] AS known_figures, [nan, nan] AS percentiles, [''] AS known_ends
   WHERE NOT {{broken down}}),
 interval_of(until - 1, first_day) + 2 AS size,
 chosen AS (
@@ -138,6 +167,8 @@ chosen AS (
     groupArrayInsertAtIf(u, toUInt32(k), n > 0) AS person_counts,
     groupArrayInsertAtIf(ifNull(added, 0.), toUInt32(k), n > 0) AS sums,
     groupArrayInsertAtIf(numbers, toUInt32(k), n > 0) AS number_counts,
+    groupArrayInsertAtIf(percentiles, toUInt32(k), n > 0) AS percentile_pairs,
+    anyIf(percentiles, k = 0) AS total_percentiles, any(known_ends) AS ends,
     sumIf(texts - numbers, k = 0) AS not_numbers, sumIf(u, k = 0) AS total,
     sumForEachIf([toFloat64(n), ifNull(added, 0), toFloat64(numbers), toFloat64(texts)], k = 0) AS figures,
     greatest(max(known_values), count() OVER ()) AS value_count,
@@ -150,20 +181,34 @@ SELECT label(item) AS value, if(k = 0, NULL, start_of(k - 1, first_day)) AS star
   n * share AS event_count, u * share AS person_count,
   if({{adds up}}, round(added * share, 6), NULL) AS sum_value, round(added / nullIf(numbers, 0), 6) AS mean_value,
   value_count, not_numbers * share AS not_number_count,
-  if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, total * share, NULL) AS total_persons,
-  if(k = 1 AND {{adds up}}, round(all_added * share, 6), NULL) AS total_sum,
-  if(k = 1, round(all_added / nullIf(all_numbers, 0), 6), NULL) AS total_mean,
-  if(k = 1, rest_row, []) AS rest_figures
+  if(numbers > 0, round(pair[1], 6), NULL) AS median, if(numbers > 0, round(pair[2], 6), NULL) AS p75,
+  if(k = 1, total_row, []) AS totals, if(k = 1, rest_row, []) AS rest_figures{{and occurrences}}
 FROM (
   WITH all_figures - sumForEach(figures) OVER () AS rest
-  SELECT item, value_count, not_numbers, total, figures, {{rest row}} AS rest_row,
-    event_counts[1] AS all_n, sums[1] AS all_added, number_counts[1] AS all_numbers,
+  SELECT item, value_count, not_numbers, total, figures, total_percentiles, ends,
+    {{figures of the total}} AS total_row, {{rest row}} AS rest_row,
     arrayResize(event_counts, size) AS ns, arrayResize(person_counts, size) AS us,
-    arrayResize(sums, size) AS added_each, arrayResize(number_counts, size) AS numbers_each
+    arrayResize(sums, size) AS added_each, arrayResize(number_counts, size) AS numbers_each,
+    arrayResize(percentile_pairs, size) AS pairs
   FROM chosen)
-ARRAY JOIN range(size) AS k, ns AS n, us AS u, added_each AS added, numbers_each AS numbers
+ARRAY JOIN range(size) AS k, ns AS n, us AS u, added_each AS added, numbers_each AS numbers, pairs AS pair
 WHERE k > 0 OR wanted * size <= 100000
 ORDER BY {{ranking}}, item, k
+
+-- Events, persons, sum, mean, median and p75.
+-- name: figures of the total
+[figures[1] * share, toFloat64(total * share), if({{adds up}}, round(figures[2] * share, 6), NULL),
+  round(figures[2] / nullIf(figures[3], 0), 6),
+  if(figures[3] > 0, round(total_percentiles[1], 6), NULL), if(figures[3] > 0, round(total_percentiles[2], 6), NULL)]
+
+-- For a breakdown by $error. `ends` are a value's first and last occurrence. Such a text sorts by time, and ends with the UUID.
+-- name: occurrence of an error
+concat(toString(toDateTime64(timestamp, 6, 'UTC')), toString(uuid))
+-- name: occurrence columns
+,
+  if(k = 1, concat(replaceOne(left(ends[1], 23), ' ', 'T'), 'Z'), NULL) AS first_seen,
+  if(k = 1, concat(replaceOne(left(ends[2], 23), ' ', 'T'), 'Z'), NULL) AS last_seen,
+  if(k = 1, right(ends[2], 36), NULL) AS last_uuid
 
 -- Events, sum, mean, and the count of values that are not numbers.
 -- name: figures of the rest
@@ -179,11 +224,21 @@ figures[1] DESC
 round(abs(figures[2]), 6) DESC, {{by events}}
 -- name: by mean
 round(abs(figures[2]) / nullIf(figures[3], 0), 6) DESC, {{by events}}
+-- name: by median
+round(abs(total_percentiles[1]), 6) DESC, {{by events}}
+-- name: by p75
+round(abs(total_percentiles[2]), 6) DESC, {{by events}}
+
+-- Both are NaN without a number.
+-- name: percentiles of events
+quantilesExactInclusive(0.5, 0.75)(number_in(extra))
+-- name: percentiles of cells
+quantilesExactInclusiveArray(0.5, 0.75)(number_list)
 
 -- name: counts of all values
 SELECT value, interval_of(time, first_day) + 1 AS k, sum(hits) AS n, uniqExactIf(actor, personal) AS u,
   sum(number_in(extra)) AS added, count(number_in(extra)) AS numbers, countIf(extra != '') AS texts,
-  0 AS known_values, [] AS known_figures
+  0 AS known_values, [] AS known_figures, {{percentiles}} AS percentiles, [''] AS known_ends
 FROM {{matched}}
 GROUP BY value, k WITH ROLLUP
 HAVING grouping(value) = 0
@@ -191,22 +246,25 @@ HAVING grouping(value) = 0
 -- For a property that may have very many values: only the top ones get a series.
 -- name: counts of the top values
 SELECT value, k, sum(own_events) AS n, if(k = 0, any(total), sum(is_person)) AS u, sum(own_sum) AS added,
-  sum(own_numbers) AS numbers, sum(own_texts) AS texts, any(all_values) AS known_values, any(all_figures) AS known_figures
+  sum(own_numbers) AS numbers, sum(own_texts) AS texts, any(all_values) AS known_values, any(all_figures) AS known_figures,
+  {{percentiles}} AS percentiles, any(value_ends) AS known_ends
 FROM (
   SELECT value, uniqExactIf(actor, personal) AS total, count() OVER () AS all_values,
     [toFloat64(sum(sent)), ifNull(sum(summed), 0), toFloat64(sum(number_count)), toFloat64(sum(text_count))] AS figures,
     sumForEach(figures) OVER () AS all_figures,
-    groupArray((slot, sent, personal, summed, number_count, text_count)) AS cells
+    {{percentiles}} AS total_percentiles, {{ends of a value}} AS value_ends,
+    groupArray((slot, sent, personal, summed, number_count, text_count, number_list)) AS cells
   FROM (
     SELECT value, actor, personal, interval_of(time, first_day) + 1 AS slot, sum(hits) AS sent,
-      sum(number_in(extra)) AS summed, count(number_in(extra)) AS number_count, countIf(extra != '') AS text_count
+      sum(number_in(extra)) AS summed, count(number_in(extra)) AS number_count, countIf(extra != '') AS text_count,
+      {{numbers of a cell}} AS number_list{{and ends of a cell}}
     FROM {{matched}}
     GROUP BY value, actor, personal, slot)
   GROUP BY value
   ORDER BY {{ranking}}, value
   LIMIT wanted)
 ARRAY JOIN cells.1 AS k, cells.2 AS own_events, cells.3 AS is_person, cells.4 AS own_sum, cells.5 AS own_numbers,
-  cells.6 AS own_texts
+  cells.6 AS own_texts, cells.7 AS number_list
 GROUP BY GROUPING SETS ((value), (value, k))
 
 -- ---- Funnel ----
@@ -214,23 +272,25 @@ GROUP BY GROUPING SETS ((value), (value, k))
 -- `steps` has a bit for each step that an event matches, and the event becomes a row for each. The low byte
 -- of its time orders those rows from the last step to the first, so that one event cannot complete two
 -- steps, and orders simultaneous events by their first step.
+-- A person `has_time` while the window of their latest start is running.
 -- name: attempts
 {{window}} * 256000000 + 200 AS span,
 tick -> 15 - bitAnd(tick, 15) AS step_of,
 reached AS (
-  SELECT actor, {{values by start}} AS start_values, {{last ID}} AS id,
+  SELECT actor, {{cohort}} AS slot, {{values by start}} AS start_values, {{last ID}} AS id,
     windowFunnel({{window}} * 256000000 + 200)(tick, {{step tests}}) AS level,
-    groupArray(tick) AS all_ticks
+    groupArray(tick) AS all_ticks, maxIf(micros, s = 0) > (toInt64(now()) - {{window}}) * 1000000 AS has_time
   FROM (
-    SELECT actor, micros, value, extra, s, toUInt64(micros * 256 + matches[1] * 16 + 15 - s) AS tick
-    FROM (SELECT actor, micros, value, extra, bitPositionsToArray(steps) AS matches FROM {{matched}} WHERE personal)
+    SELECT actor, time, micros, value, extra, s, toUInt64(micros * 256 + matches[1] * 16 + 15 - s) AS tick
+    FROM (SELECT actor, time, micros, value, extra, bitPositionsToArray(steps) AS matches FROM {{matched}} WHERE personal)
     ARRAY JOIN matches AS s)
-  GROUP BY actor
+  GROUP BY actor, slot
   HAVING level > 0
   UNION ALL
-  SELECT 0 AS actor, [] AS start_values, '' AS id, 0 AS level, [] AS all_ticks WHERE NOT {{broken down}}),
+  SELECT 0 AS actor, 0 AS slot, [] AS start_values, '' AS id, 0 AS level, [] AS all_ticks, 0 AS has_time
+  WHERE NOT {{broken down}}),
 attempts AS (
-  SELECT actor, start_values, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks,
+  SELECT actor, slot, has_time, start_values, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks,
     -- When the person first got that far. For each tick, `starts` has the latest start from which the step before
     -- `s` was reached by then.
     arrayFirst((tick, start) -> start > 0, ticks, arrayFold(
@@ -239,12 +299,19 @@ attempts AS (
       range(1, level), arrayMap(tick -> if(step_of(tick) = 0, tick, 0), ticks))) AS finish
   FROM reached),
 
+-- By $week or $month, each interval is a funnel of its own, so a person can be in several. Otherwise those who never convert
+-- would all count in their first interval, and the rate would seem to rise. A later step joins each whose windows may reach it.
+-- name: cohorts in reach
+arrayJoin(range(interval_of(greatest(toDateTime(time) - (s > 0) * {{window}}, since), first_day),
+  interval_of(least(toDateTime(time), until - 1), first_day) + 1))
+
 -- name: funnel
 [{{step names}}] AS step_names,
 {{attempts}}
 levels AS (
   SELECT {{value of the attempt}} AS item,
-    level, count() AS people, arraySlice(arraySort(groupArrayIf(id, id != '')), 1, wanted) AS ids,
+    level, count() AS people, countIf(has_time) AS running,
+    arraySlice(arraySort(groupArrayIf(id, id != '' AND NOT has_time)), 1, wanted) AS ids,
     -- The times of the steps, in the earliest attempt that took the person furthest.
     quantileExactInclusiveForEachState(0.5)(arrayPopFront(arrayDifference(arrayMap(tick -> toInt64(intDiv(tick, 256)), arrayFold(
       (taken, s) -> arrayPushBack(taken, arrayFirst(tick -> tick > taken[-1] AND step_of(tick) = s, ticks)),
@@ -253,21 +320,24 @@ levels AS (
   GROUP BY item, level),
 chosen AS (
   SELECT item, sumForEach(arrayMap(n -> (level >= n) * people, arrayEnumerate(step_names))) AS counts,
+    sumForEach(arrayMap(n -> (n > 1 AND level = n - 1) * running, arrayEnumerate(step_names))) AS open_counts,
     quantileExactInclusiveForEachMerge(0.5)(gaps) AS medians,
     mapFromArrays(groupArray(level + 1), groupArray(ids)) AS dropped_by_step,
     count() OVER () AS value_count
   FROM levels
   GROUP BY item
-  ORDER BY counts[1] DESC, item
-  LIMIT wanted)
+  {{cut}})
 SELECT label(item) AS value, step, step_names[step] AS name, counts[step] * share AS person_count,
   round(100 * counts[step] / greatest(counts[1], 1), 1) AS percent,
   if(step = 1, 0, counts[step - 1] - counts[step]) * share AS dropped,
   if(step > 1 AND counts[step] > 0, round(medians[step - 1] / 1000000, 3), NULL) AS median_seconds,
-  dropped_by_step[step] AS dropped_ids, value_count
+  dropped_by_step[step] AS dropped_ids, open_counts[step] * share AS open_count, value_count
 FROM chosen
 ARRAY JOIN arrayEnumerate(counts) AS step
-ORDER BY counts[1] DESC, item, step
+ORDER BY {{order}}, step
+
+-- name: largest first
+counts[1] DESC, item
 
 -- The value of the attempt that is timed. With only the first step, `finish` is 0, and that is the first attempt.
 -- name: value at the counted start
@@ -312,7 +382,7 @@ ORDER BY place, cohort
 -- ---- The persons behind a number ----
 
 -- Each list reads the rows that its report counts. {{is chosen}} tests the columns that locate the number: `value`, `slot`
--- for the interval, and `level` or `returns`.
+-- for the interval, and `level`, `has_time` or `returns`.
 -- name: persons of a trend
 listed AS (
   WITH interval_of(time, first_day) AS slot
@@ -321,7 +391,7 @@ listed AS (
 
 -- name: persons of a funnel
 {{attempts}}
-listed AS (SELECT actor, id FROM (SELECT actor, id, level, {{value of the attempt}} AS value FROM attempts) WHERE {{is chosen}})
+listed AS (SELECT actor, id FROM (SELECT actor, id, level, has_time, {{value of the attempt}} AS value FROM attempts) WHERE {{is chosen}})
 {{list}}
 
 -- name: persons of a retention table

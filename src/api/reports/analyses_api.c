@@ -2,7 +2,7 @@
 #include "api/reports/analyses.h"
 
 static const char *const cohorts[] = {"first_in_period", "first_ever", NULL};
-static const char *const measures[] = {"persons", "events", "sum", "mean", NULL};
+static const char *const measures[] = {"persons", "events", "sum", "mean", "median", "p75", NULL};
 
 static int query_trend(struct call *call, struct err *e)
 {
@@ -43,15 +43,19 @@ static int query_funnel(struct call *call, struct err *e)
 
 // clang-format off
 #define NAME_FIELD(name, help) FIELD(TEXT, name, help, .max = ANALYSIS_TEXT_BYTES, .optional = true)
-#define SELECTION_FIELDS(event)                                                                    \
+#define SELECTION_FIELDS(event, more)                                                              \
     FIELD(OBJECT, "filters", "Properties that " event " must have: {\"plan\":\"pro\"}. "           \
           FILTER_FORMS ". $page is the page of the traffic report, $error an exception's type "    \
-          "and message, and $download a clicked file", .optional = true),                          \
+          "and message, $download a clicked file, and $groups.TYPE a group such as a company",     \
+          .optional = true),                                                                       \
     NAME_FIELD("breakdown", "A property of " event " by which to split the result. "               \
                "$session_channel, $session_referrer, $session_campaign, $session_source and "      \
-               "$session_medium are those of its session"),                                        \
+               "$session_medium are those of its session. $first_channel and so on are those of "  \
+               "the person's first view, and suit revenue" more),                                  \
     TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS, EXACT_FIELD,                   \
     PERSON_FILTERS_FIELD, NAME_FIELD("person_breakdown", "Like breakdown, for a profile value"),   \
+    NAME_FIELD("count_by", "Count this property's values, such as $groups.company, wherever the "  \
+               "report says persons"),                                                             \
     MAX_AGE_FIELD
 #define LIST_INPUT_FIELDS                                                                          \
     FIELD(BOOL, "list_persons", "Instead of the report, list the persons behind one of its "       \
@@ -66,7 +70,9 @@ static int query_funnel(struct call *call, struct err *e)
     FIELD(INT, "events", "The number of events"),                                                  \
     FIELD(INT, "persons", "The persons who sent them"),                                            \
     FIELD(NUMBER, "sum", "Of the property named in sum", .nullable = true),                        \
-    FIELD(NUMBER, "mean", "Over the events in which it is a number", .nullable = true)
+    FIELD(NUMBER, "mean", "Over the events in which it is a number", .nullable = true),           \
+    FIELD(NUMBER, "median", "Of those numbers", .nullable = true),                                 \
+    FIELD(NUMBER, "p75", "Their 75th percentile", .nullable = true)
 #define CLOSING_FIELDS                                                                             \
     FIELD(INT, "breakdown_values", "How many values there are, including those beyond the limit"), \
     FIELD(TEXT, "hint", "Set if an event counts nobody, as after a typo", .nullable = true),       \
@@ -89,7 +95,13 @@ static const struct field rest[] = {
     FIELD(NUMBER, "mean", "As in totals", .nullable = true),
     {0}};
 static const struct field point[] = {VALUE_FIELD, START_FIELD, COUNT_FIELDS, {0}};
-static const struct field total[] = {VALUE_FIELD, COUNT_FIELDS, {0}};
+static const struct field total[] = {
+    VALUE_FIELD, COUNT_FIELDS,
+    FIELD(TIME, "first_seen", "With the breakdown $error, the time of the first counted event",
+          .nullable = true),
+    FIELD(TIME, "last_seen", "Likewise, that of the last", .nullable = true),
+    FIELD(TEXT, "last_uuid", "Likewise, the UUID of the last", .nullable = true),
+    {0}};
 static const struct field step[] = {
     VALUE_FIELD,
     FIELD(INT, "step", "The step's number, from 1"),
@@ -98,7 +110,9 @@ static const struct field step[] = {
     FIELD(NUMBER, "percent", "Their share of the first step"),
     FIELD(INT, "dropped", "The persons who reached the step before, but not this one"),
     FIELD(NUMBER, "median_seconds", "The median time since the step before", .nullable = true),
-    FIELD(TEXTS, "dropped_ids", "With list_dropped, the distinct IDs of up to limit of those"),
+    FIELD(TEXTS, "dropped_ids", "With list_dropped, the distinct IDs of up to limit of those who "
+          "are not open"),
+    FIELD(INT, "open", "Those of dropped whose window is still running"),
     {0}};
 static const struct field cohort[] = {
     VALUE_FIELD, START_FIELD,
@@ -121,8 +135,9 @@ const struct operation analyses_api_operations[] = {
                            .max = EVENTS_MAX, .optional = true),
                      FIELD(BOOL, "event_breakdown", "Split the result by event name",
                            .optional = true),
-                     INTERVAL_FIELD, SELECTION_FIELDS("the event"),
-                     NAME_FIELD("sum", "A property to add up and average, such as revenue"),
+                     INTERVAL_FIELD, SELECTION_FIELDS("the event", ""),
+                     NAME_FIELD("sum", "A property such as revenue, for its sum, mean, median "
+                                "and p75"),
                      FIELD(TEXT, "rank_by", "The measure that chooses and orders the breakdown "
                            "values", .choices = measures, .fallback = "persons"),
                      LIST_INPUT_FIELDS,
@@ -139,21 +154,25 @@ const struct operation analyses_api_operations[] = {
      .input = FIELDS(FIELD(TEXTS, "steps", "Two or more event names, in order", .max = STEPS_MAX),
                      FIELD(OBJECTS, "step_filters", "One object like filters for each step",
                            .max = STEPS_MAX, .optional = true),
-                     FIELD(INT, "window_seconds", "The time allowed for all steps",
+                     FIELD(INT, "window_seconds", "The time allowed for all steps. Only the first "
+                           "must be in the period",
                            .min = 1, .max = 366 * 86400, .fallback = "1209600"),
-                     SELECTION_FIELDS("the first step"),
+                     SELECTION_FIELDS("the first step",
+                                      ". $week and $month give conversion over time"),
                      FIELD(BOOL, "list_dropped", "Name persons who dropped out", .optional = true),
                      LIST_INPUT_FIELDS,
                      FIELD(INT, "step", "List those who reached this step; the default is the last",
                            .min = 1, .max = STEPS_MAX, .optional = true),
-                     FIELD(BOOL, "dropped", "List those who reached only the step before it",
+                     FIELD(BOOL, "dropped", "List those who reached only the step before it, and "
+                           "whose window has ended", .optional = true),
+                     FIELD(BOOL, "open", "Like dropped, for those whose window is still running",
                            .optional = true)),
      .output = FIELDS(FIELD(OBJECTS, "steps", "Every step of each value", .members = step),
                       CLOSING_FIELDS)},
     {ANALYSIS("retention", analyses_run_retention), .summary = "Count the persons who come back",
      .input = FIELDS(NAME_FIELD("event", "The event that starts a cohort; the default is any"),
                      NAME_FIELD("return_event", "The event of a return; the default is the same"),
-                     INTERVAL_FIELD, SELECTION_FIELDS("the starting event"),
+                     INTERVAL_FIELD, SELECTION_FIELDS("the starting event", ""),
                      FIELD(TEXT, "cohort", "first_ever leaves out those who sent the event before "
                            "the period, and filters their first one",
                            .choices = cohorts, .fallback = "first_in_period"),

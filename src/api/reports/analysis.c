@@ -14,10 +14,10 @@ SQL_FILE(analysis_sql, "src/api/reports/analysis.sql");
 #define DAY_MS 86400000
 
 const char *const analysis_intervals[] = {"hour", "day", "week", "month", NULL};
-const char *const analysis_ranges[] = {"yesterday", "this_month", "last_month", NULL};
+const char *const analysis_ranges[] = {"yesterday", "last_week", "this_month", "last_month", NULL};
 
-static const char *const range_ends[] = {"toDate(now(), zone) - 1", "toDate(now(), zone)",
-                                         "toStartOfMonth(now(), zone) - 1"};
+static const char *const range_ends[] = {"toDate(now(), zone) - 1", "toMonday(now(), zone) - 1",
+                                         "toDate(now(), zone)", "toStartOfMonth(now(), zone) - 1"};
 
 /* The number of the interval that has the time t, and the start of interval n, from the day d on.
  * Hours count from local midnight, so a day has 23 or 25 when the clocks change. */
@@ -93,7 +93,13 @@ static int64_t month_start(int64_t day)
     return day + 1 - ((time[8] - '0') * 10 + time[9] - '0');
 }
 
-/* *last starts as today in UTC. The time zone may be in the month of the day before or after. */
+/* Day 0 was a Thursday. */
+static int64_t week_start(int64_t day)
+{
+    return day - (day + 3) % 7;
+}
+
+/* *last starts as today in UTC. The time zone's today may be the day before or after. */
 static int bound_range(const struct call *call, int64_t *last, int64_t *days, struct err *e)
 {
     int64_t range = call_input(call, "range")->number, first = month_start(*last - 1);
@@ -104,6 +110,9 @@ static int bound_range(const struct call *call, int64_t *last, int64_t *days, st
     }
     if (range == RANGE_YESTERDAY) {
         first = --*last;
+    } else if (range == RANGE_LAST_WEEK) {
+        first = week_start(*last - 1) - 7;
+        *last = week_start(*last + 1) - 1;
     } else if (range == RANGE_LAST_MONTH) {
         first = month_start(first - 1);
         *last = month_start(*last + 1) - 1;
@@ -169,6 +178,8 @@ static void put_period(struct call *call, int64_t days, bool is_month, int64_t u
         (void)snprintf(first, sizeof first, "toDate('%s')", from->text.ptr);
     } else if (is_month) {
         (void)snprintf(first, sizeof first, "toStartOfMonth(last_day)");
+    } else if (call_input(call, "range")->number == RANGE_LAST_WEEK) {
+        (void)snprintf(first, sizeof first, "toMonday(last_day)");
     } else {
         (void)snprintf(first, sizeof first, "last_day - %lld", (long long)days - 1);
     }
@@ -252,7 +263,8 @@ int analysis_refuse_viewer(const struct call *call, const char *what, struct err
 static int check_rights(const struct call *call, struct err *e)
 {
     static const char *const closed[] = {
-        "person_filters", "person_breakdown", "list_dropped", "list_persons", "sum", "exact"};
+        "person_filters", "person_breakdown", "list_dropped", "list_persons", "sum",
+        "exact",          "count_by"};
 
     for (const struct field *f = call->op->input; f->name != NULL; f++) {
         const struct input *input = call_input(call, f->name);
@@ -279,8 +291,9 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
     if (r != 0) {
         return r;
     }
-    int64_t unit = intervals_max != 0 ? call_input(call, "interval")->number : INTERVAL_DAY;
-    bool is_month = call_input(call, "range")->number > RANGE_YESTERDAY;
+    int64_t unit = intervals_max != 0 ? call_input(call, "interval")->number
+                                      : analysis_unit_of(call_input(call, "breakdown")->text);
+    bool is_month = call_input(call, "range")->number >= RANGE_THIS_MONTH;
     if (intervals_max != 0 && (is_month ? 31 : days) * 24 > intervals_max * intervals[unit].hours) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "the period has more than %lld %ss; shorten it or choose a longer interval",

@@ -14,7 +14,7 @@
 #define ANALYSIS_TEXT_BYTES 2048
 
 enum analysis_interval { INTERVAL_HOUR, INTERVAL_DAY, INTERVAL_WEEK, INTERVAL_MONTH };
-enum analysis_range { RANGE_YESTERDAY, RANGE_THIS_MONTH, RANGE_LAST_MONTH };
+enum analysis_range { RANGE_YESTERDAY, RANGE_LAST_WEEK, RANGE_THIS_MONTH, RANGE_LAST_MONTH };
 extern const char *const analysis_intervals[], *const analysis_ranges[];
 
 // clang-format off
@@ -95,5 +95,9 @@ int analysis_choose_persons(struct call *call, struct buf *condition, struct err
 /* The request's breakdown, person_breakdown or event_breakdown, or NULL. */
 const struct input *analysis_breakdown(const struct call *call);
 bool analysis_has_event_breakdown(const struct call *call);
+/* The interval that the breakdown $week or $month stands for, and INTERVAL_DAY for any other. */
+enum analysis_interval analysis_unit_of(struct slice breakdown);
+bool analysis_is_over_time(const struct call *call);       /* a funnel by one of those two */
+bool analysis_credits_first_view(const struct call *call); /* by $first_channel or the like */
 
 #endif

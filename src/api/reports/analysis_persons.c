@@ -112,10 +112,13 @@ static int send_total(struct call *call, struct err *e)
             jw_raw(call->out, f->name, f->nullable ? SLICE("null") : SLICE("0"));
         }
     }
-    jw_cstr(call->out, "hint",
-            found ? NULL
-                  : "nobody matches; run the report without list_persons, and copy any value and "
-                    "start exactly from its row");
+    const char *advice =
+        used_input(call, "dropped") != NULL && used_input(call, "open") == NULL
+            ? "nobody matches; dropped leaves out those whose window is still running, and open "
+              "lists them"
+            : "nobody matches; run the report without list_persons, and copy any value and start "
+              "exactly from its row";
+    jw_cstr(call->out, "hint", found ? NULL : advice);
     analysis_put_statement(call);
     return 0;
 }
@@ -148,14 +151,15 @@ static int choose_step(struct call *call, struct buf *sql, struct err *e)
     if (step > steps) {
         return err_set(e, ERR_INVALID_REQUEST, "step must be a number from 1 to %lld", steps);
     }
-    if (used_input(call, "dropped") == NULL) {
+    bool dropped = used_input(call, "dropped") != NULL, open = used_input(call, "open") != NULL;
+    if (!dropped && !open) {
         buf_printf(sql, " AND level >= %lld", step);
     } else if (step > 1) {
-        buf_printf(sql, " AND level = %lld", step - 1);
+        buf_printf(sql, " AND level = %lld AND if(has_time, %d, %d)", step - 1, open, dropped);
     } else {
-        return err_set(
-            e, ERR_INVALID_REQUEST,
-            "dropped needs a step from 2 on; step 2 lists those who left after the first");
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "%s needs a step from 2 on; step 2 lists those who took only the first",
+                       dropped ? "dropped" : "open");
     }
     return 0;
 }
@@ -177,8 +181,8 @@ static int choose_start(struct call *call, struct buf *sql, struct slice start, 
 
 static int refuse_choices(const struct call *call, struct err *e)
 {
-    static const char *const names[] = {"persons_limit", "value",   "start",
-                                        "step",          "dropped", "returned"};
+    static const char *const names[] = {"persons_limit", "value", "start",   "step",
+                                        "dropped",       "open",  "returned"};
 
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         if (used_input(call, names[i]) != NULL) {
@@ -195,6 +199,12 @@ int analysis_choose_persons(struct call *call, struct buf *condition, struct err
     struct operation *listing = &((struct analysis *)call->state)->listing;
     int r = 0;
 
+    if (used_input(call, "count_by") != NULL &&
+        (used_input(call, "list_persons") != NULL || used_input(call, "list_dropped") != NULL)) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "a report with count_by cannot list persons; to name the accounts, make "
+                       "that property the breakdown");
+    }
     if (used_input(call, "list_persons") == NULL) {
         return refuse_choices(call, e);
     }

@@ -3,6 +3,8 @@
 
 #include "base/ensure.h"
 
+#define TOTAL_FIGURES 6 /* as in {{figures of the total}} */
+
 #define NAME_ADVICE "; names must be exactly as the project's catalog lists them"
 #define IDENTIFY_ADVICE                                                                           \
     "; if it is sent under another ID, as by a server, call identify in the browser to join the " \
@@ -32,6 +34,26 @@ const struct input *analysis_breakdown(const struct call *call)
     return profile->given ? profile : NULL;
 }
 
+enum analysis_interval analysis_unit_of(struct slice breakdown)
+{
+    if (slice_eq(breakdown, SLICE("$week"))) {
+        return INTERVAL_WEEK;
+    }
+    return slice_eq(breakdown, SLICE("$month")) ? INTERVAL_MONTH : INTERVAL_DAY;
+}
+
+bool analysis_is_over_time(const struct call *call)
+{
+    return is_operation(call, "get-funnel") &&
+           analysis_unit_of(call_input(call, "breakdown")->text) != INTERVAL_DAY;
+}
+
+bool analysis_credits_first_view(const struct call *call)
+{
+    return ((const struct analysis *)call->state)->report.joins_parts &&
+           slice_starts(call_input(call, "breakdown")->text, SLICE("$first_"));
+}
+
 static bool is_null(struct slice row, const char *column)
 {
     struct slice value;
@@ -51,16 +73,19 @@ static bool any_mean(const struct call *call)
     return false;
 }
 
-static void put_row(struct call *call, const struct field *list, struct slice row)
+static void put_row(struct call *call, const struct field *list, struct slice row,
+                    struct slice totals)
 {
-    /* The columns for each list's members after `value`. */
+    /* The columns for each list's members after `value`, and after those in the array `totals`. */
     static const struct {
-        const char *list, *columns[8];
+        const char *list, *columns[9];
     } lists[] = {
-        {"points", {"start", "event_count", "person_count", "sum_value", "mean_value"}},
-        {"totals", {"total_events", "total_persons", "total_sum", "total_mean"}},
+        {"points",
+         {"start", "event_count", "person_count", "sum_value", "mean_value", "median", "p75"}},
+        {"totals", {"first_seen", "last_seen", "last_uuid"}},
         {"steps",
-         {"step", "name", "person_count", "percent", "dropped", "median_seconds", "dropped_ids"}},
+         {"step", "name", "person_count", "percent", "dropped", "median_seconds", "dropped_ids",
+          "open_count"}},
         {"cohorts", {"start", "person_count", "returned", "ended"}}};
     size_t i = 0;
     struct slice value = SLICE("null");
@@ -74,7 +99,12 @@ static void put_row(struct call *call, const struct field *list, struct slice ro
     }
     jw_object(call->out, NULL);
     jw_raw(call->out, "value", value);
-    (void)analysis_put_columns(call->out, list->members + 1, row, lists[i].columns);
+    const struct field *member = list->members + 1;
+    struct json_iter figures = json_iter_array(totals);
+    for (size_t n = 0; n < TOTAL_FIGURES && json_next_element(&figures, &value); n++) {
+        jw_raw(call->out, member++->name, value);
+    }
+    (void)analysis_put_columns(call->out, member, row, lists[i].columns);
     jw_end_object(call->out);
 }
 
@@ -172,13 +202,61 @@ static void put_missing_property(struct buf *hint, const struct call *call, stru
                           : "person_breakdown reads profile values");
 }
 
+static void put_window(struct buf *hint, long long seconds)
+{
+    static const struct {
+        long long seconds;
+        const char *name;
+    } units[] = {{86400, "day"}, {3600, "hour"}, {60, "minute"}, {1, "second"}};
+    size_t i = 0;
+
+    while (seconds % units[i].seconds != 0) {
+        i++;
+    }
+    buf_printf(hint, " within the window of %lld %s%s, which may be too short",
+               seconds / units[i].seconds, units[i].name, seconds == units[i].seconds ? "" : "s");
+}
+
+/* `reached` is the number of steps that count anyone. */
+static void put_empty_step(struct buf *hint, const struct call *call, int64_t reached)
+{
+    const struct input *count_by = call_input(call, "count_by");
+    bool funnel = is_operation(call, "get-funnel");
+
+    if (reached == 0 && is_operation(call, "get-retention") &&
+        slice_eq(call_input(call, "cohort")->text, SLICE("first_ever"))) {
+        buf_put_cstr(hint, "nobody has their first matching event ever in this period");
+    } else if (reached == 0) {
+        buf_put_cstr(hint, "no matching events in this period");
+    } else if (funnel) {
+        buf_printf(hint, "nobody reached step %d", (int)reached + 1);
+        put_window(hint, call_input(call, "window_seconds")->number);
+    } else {
+        buf_put_cstr(hint, "nobody sent the return event in this period");
+    }
+    if (caller_is_viewer(call->caller)) {
+        return;
+    }
+    bool named = funnel || reached != 0 || call_input(call, "event")->given ||
+                 (is_operation(call, "get-trend") && call_input(call, "events")->given);
+
+    put_exclusion_advice(hint, call->state);
+    buf_put_cstr(hint, named ? NAME_ADVICE : "");
+    put_filter_advice(hint, call, reached);
+    if (count_by->given) {
+        buf_printf(hint, "; an event counts for an account only if it has %s", count_by->text.ptr);
+    } else if (reached != 0) {
+        buf_put_cstr(hint, IDENTIFY_ADVICE);
+    }
+}
+
 /* A misspelled name is not an error, and looks the same as no activity. */
 static void put_hint(struct call *call, int64_t value_count, uint64_t not_numbers,
                      bool rest_has_mean)
 {
     struct json_iter rows = analysis_rows(call);
     const struct input *breakdown = analysis_breakdown(call);
-    bool funnel = is_operation(call, "get-funnel");
+    bool funnel = is_operation(call, "get-funnel"), counted = false;
     bool returned = !is_operation(call, "get-retention"),
          valued = breakdown == NULL || caller_is_viewer(call->caller);
     int64_t steps = funnel ? call_input(call, "steps")->number : 1, reached = 0, n = 0;
@@ -188,35 +266,24 @@ static void put_hint(struct call *call, int64_t value_count, uint64_t not_number
     for (struct slice row, value; json_next_element(&rows, &row); n++) {
         reached += n % steps == reached &&
                    (counts_anyone(row, "person_count") || counts_anyone(row, "event_count"));
+        counted = counted || counts_anyone(row, "person_count");
         returned = returned || counts_anyone(row, "returned");
         valued = valued || (json_member(row, SLICE("value"), &value) && value.len > 2) ||
                  (json_member(row, SLICE("value_count"), &value) && !slice_eq(value, SLICE("1")));
     }
     if (reached < steps || !returned) {
-        if (reached == 0 && is_operation(call, "get-retention") &&
-            slice_eq(call_input(call, "cohort")->text, SLICE("first_ever"))) {
-            buf_put_cstr(&hint, "nobody has their first matching event ever");
-        } else if (reached == 0) {
-            buf_put_cstr(&hint, "no matching events");
-        } else if (funnel) {
-            buf_printf(&hint, "nobody reached step %d", (int)reached + 1);
-        } else {
-            buf_put_cstr(&hint, "nobody sent the return event");
-        }
-        buf_put_cstr(&hint, " in this period");
-        if (!caller_is_viewer(call->caller)) {
-            bool named = funnel || reached != 0 || call_input(call, "event")->given || listed != 0;
-
-            put_exclusion_advice(&hint, call->state);
-            buf_put_cstr(&hint, named ? NAME_ADVICE : "");
-            put_filter_advice(&hint, call, reached);
-            buf_put_cstr(&hint, reached != 0 ? IDENTIFY_ADVICE : "");
-        }
+        put_empty_step(&hint, call, reached);
+    } else if (!counted && call_input(call, "count_by")->given) {
+        buf_printf(&hint, "no matching event has the property %s, so no account is counted",
+                   call_input(call, "count_by")->text.ptr);
     } else if (analysis_has_event_breakdown(call) && value_count < listed) {
         buf_printf(&hint, "no matching events for %d of the %d names in this period%s%s",
                    (int)(listed - value_count), (int)listed,
                    call_input(call, "filters")->given ? "; the filters apply to every event" : "",
                    caller_is_viewer(call->caller) ? "" : NAME_ADVICE);
+    } else if (!valued && analysis_credits_first_view(call)) {
+        buf_put_cstr(&hint, "no matching person has a first view with such a value; a server's "
+                            "event needs the ID that the browser gave to identify");
     } else if (!valued && ((const struct analysis *)call->state)->report.joins_parts) {
         buf_put_cstr(&hint,
                      "no matching event belongs to a visit that has such a value; it needs the "
@@ -288,9 +355,10 @@ int analysis_send_rows(struct call *call, struct err *e)
         jw_array(call->out, list->name);
         for (struct slice row; json_next_element(&rows, &row);) {
             if (list == call->op->output && !is_null(row, "start")) {
-                put_row(call, list, row);
-            } else if (list != call->op->output && !is_null(row, "total_events")) {
-                put_row(call, list, row);
+                put_row(call, list, row, SLICE("[]"));
+            } else if (list != call->op->output && json_member(row, SLICE("totals"), &value) &&
+                       !slice_eq(value, SLICE("[]"))) {
+                put_row(call, list, row, value);
                 if (json_member(row, SLICE("not_number_count"), &value)) {
                     not_numbers += count_of(value);
                 }

@@ -170,7 +170,7 @@ static bool starts_a_month(const struct call *call)
     const struct input *from = call_input(call, "from");
 
     return (from->given && slice_eq(slice_from(from->text, 7), SLICE("-01"))) ||
-           call_input(call, "range")->number > RANGE_YESTERDAY;
+           call_input(call, "range")->number >= RANGE_THIS_MONTH;
 }
 
 int traffic_write_periods(struct call *call, struct slice *out, struct err *e)

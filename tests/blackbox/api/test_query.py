@@ -69,7 +69,7 @@ def test_catalog(server):
     assert {p["name"]: p["type"] for p in buy.pop("properties")} == {
         "total": "number", "code": "mixed", "gift": "boolean", "cart": "object", "tags": "array", "note": "null"}
     assert buy == {"name": "buy", "count": 2, "first_seen": f"{YESTERDAY}T01:00:00.000000Z",
-                   "last_seen": f"{YESTERDAY}T02:00:00.000000Z"}
+                   "last_seen": f"{YESTERDAY}T02:00:00.000000Z", "group_types": []}
     assert (view["name"], view["properties"]) == ("view", [])
     assert get(server, "catalog", "?days=0").status == 400
     assert "old: 1 from 2020-01-01" in server.cli("catalog", "--project", "shop", "--days", "36500", check=0).stdout

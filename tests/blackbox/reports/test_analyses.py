@@ -1,6 +1,7 @@
 """Traffic, trends, funnels, retention and the search for persons, against answers worked out in Python."""
 import datetime as dt
 import json
+import re
 from urllib.parse import quote
 from zoneinfo import ZoneInfo
 
@@ -357,4 +358,4 @@ def test_a_command_says_when_nothing_matches(client):
 ])
 def test_a_misspelled_event_gets_a_hint(client, kind, request_, cause):
     hint = use_tool(client, kind, **ALL, **request_)["hint"]
-    assert (hint and hint.partition(" in this period")[0]) == cause
+    assert (hint and re.split(" in this period| within the window", hint)[0]) == cause

@@ -1,4 +1,5 @@
 """$error and $download, which the reports compute from an SDK's properties."""
+import uuid
 from collections import Counter
 
 import pytest
@@ -23,6 +24,17 @@ ERRORS = [
     (raised("Order 0192f0c1-7b3a-7def-8a11-0242ac120002 not found"), "Error: Order * not found"),
     (raised("Order 77 not found"), "Error: Order 77 not found"),
     (raised("No user ann+shop@example.com"), "Error: No user *"),
+    *((raised(f"Order {key} not found"), "Error: Order * not found") for key in (
+        "6BA7B810-9DAD-11D1-80B4-00C04FD430C8", "0x280a2a680", "0x00000001E5C7A2B0", "01HZX3K9QW8R7T6Y5V4B3N2M1P",
+        "deadbeefdeadbeefdeadbeef", "abcdefghijklm7", "7abcdefghijklm")),
+    *((raised(f"No {key}."), f"Error: No {masked}.") for key, masked in (
+        ("cus_Qx7LmN2pRt9ZbK", "cus_*"), ("ord_9f3ab21c77d0", "ord_*"), ("job_9f3ab21c_retry", "job_*_retry"),
+        ("/assets/Cart-BxK3_aQz.js", "/assets/Cart-*.js"), ("/assets/Cart-1a-bcdef.js", "/assets/Cart-*.js"),
+        ("/feed-1234abcd.css?v=2", "/feed-*.css?v=2"), ("jörg@müller.de", "*"))),
+    *((raised(kept), f"Error: {kept}") for kept in (
+        "Cannot find module react@18.2.0", "Cannot find module vue@3.1.0", "Float32Array is too long", "Code 0x1F",
+        "getBoundingClientRect is not a function", "abcdefghijkl7", "app-settings.json")),
+    (raised("Denied", "OAuth2AuthenticationException"), "OAuth2AuthenticationException: Denied"),
     (raised("Status 404"), "Error: Status 404"),
     (raised("Status 500") | {"$exception_fingerprint": "f"}, "Error: Status 500"),
     (raised("é" * 5000), "Error: " + "é" * 193),
@@ -78,3 +90,21 @@ def test_it_is_a_breakdown_and_a_filter_but_not_for_viewers(site, name, event, c
     viewer = site.key("reports:read")
     for request in {"breakdown": name}, {"filters": {name: value}}:
         site.call("get-trend", "trend", 403, DAY | request, viewer)
+
+
+def test_an_error_is_dated_by_the_events_that_the_report_counts(site):
+    sent = [{"event": "$exception", "distinct_id": "ann", "uuid": str(uuid.uuid4()), "timestamp": f"2025-04-{time}Z",
+             "properties": raised(f"Order {1000 + n}") | {"$host": host, "plan": plan, "seconds": n}}
+            for n, (time, host, plan) in enumerate([
+                ("01T08:00:00.000", "localhost", "pro"), ("01T09:00:00.250", "a.example", "pro"),
+                ("02T10:00:00.500", "a.example", "pro"), ("02T11:00:00.000", "a.example", "free"),
+                ("02T12:00:00.000", "localhost", "pro"), ("03T12:00:00.000", "a.example", "pro")])]
+    assert site.request("POST", "/batch", {"api_key": site.token, "batch": sent}).status == 200
+    site.server.settle()
+    site.server.cli("project", "set", site.name, "--exclude", '{"hosts":"localhost"}', check=0)
+    request = {"from": "2025-04-01", "to": "2025-04-02", "timezone": "Europe/Berlin", "breakdown": "$error",
+               "filters": {"plan": "pro"}}
+    for more in {}, {"sum": "seconds", "count_by": "plan"}:
+        [row] = site.call("get-trend", "trend", 200, request | more)["totals"]
+        assert (row["events"], row["first_seen"], row["last_seen"], row["last_uuid"]) == (
+            2, sent[1]["timestamp"], sent[2]["timestamp"], sent[2]["uuid"])

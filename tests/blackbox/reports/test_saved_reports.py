@@ -125,14 +125,15 @@ def test_a_range_gives_the_result_of_its_dates_in_the_time_zone(site, zone, hour
 
     def by_dates(name):
         today = datetime.now(now.tzinfo).date()
-        last = {"yesterday": today - day, "this_month": today, "last_month": today.replace(day=1) - day}[name]
-        first = last if name == "yesterday" else last.replace(day=1)
+        last = {"yesterday": today - day, "this_month": today, "last_month": today.replace(day=1) - day,
+                "last_week": today - today.isoweekday() * day}[name]
+        first = {"yesterday": last, "last_week": last - 6 * day}.get(name, last.replace(day=1))
         return periods(client.request("POST", "traffic", {"from": str(first), "to": str(last), "timezone": zone}).json)
 
     def periods(result):
         return [result[period][key] for period in ("current", "previous") for key in ("from", "to", "events")]
 
-    for name in ("yesterday", "this_month", "last_month"):
+    for name in ("yesterday", "last_week", "this_month", "last_month"):
         save(client, name, "traffic", {"range": name, "timezone": zone}, measure="bounce_rate")
         before = by_dates(name)
         found = periods(over_mcp(client, "read", "query:read", "run-saved-report", query={"name": name})["result"])
@@ -152,8 +153,8 @@ def test_tables_as_csv(site):
     assert [row[:2] for row in table("traffic")] == [["start", "visitors"], ["2025-03-24", "1"], ["2025-03-25", "1"]]
     assert [row[:4] for row in table("traffic", "--table", "totals")[1:]] == [
         ["2025-03-24", "2025-03-25", "", "2"], ["2025-03-22", "2025-03-23", "", "0"]]
-    assert sorted(table("trend", "--table", "totals")[1:]) == [["'007", "1", "1", "", ""], [ODD, "1", "1", "", ""]]
-    assert table("funnel")[2] == ["", "2", "'=1+1", "1", "50", "1", "86400", '["bob"]']
+    assert sorted(table("trend", "--table", "totals")[1:]) == [[value, "1", "1", *[""] * 7] for value in ("'007", ODD)]
+    assert table("funnel")[2] == ["", "2", "'=1+1", "1", "50", "1", "86400", '["bob"]', "0"]
     assert analyze(site, "retention", "--format", "csv").stdout.splitlines() == [
         '"value","start","persons","returned_0","returned_1","ended"',
         r'\N,"2025-03-24",1,1,1,2', r'\N,"2025-03-25",1,1,\N,1']

@@ -269,6 +269,12 @@ def mean(numbers, places):
     return approx(statistics.fmean(numbers), abs=0.51 / 10**places) if numbers else None
 
 
+def quartile(numbers, which):
+    if len(numbers) < 2:
+        return mean(numbers, 6)
+    return approx(statistics.quantiles(numbers, method="inclusive")[which - 1], abs=1e-6)
+
+
 def rates(visits):
     return {"bounce_rate": mean([visit.bounced for visit in visits], 4),
             "session_seconds": mean([visit.seconds for visit in visits], 2)}
@@ -359,7 +365,8 @@ def trend(events, request):
     def counts(group):
         numbers = numbers_of(group)
         return {"events": len(group), "persons": people(group),
-                "sum": approx(sum(numbers), abs=1e-6) if "sum" in request else None, "mean": mean(numbers, 6)}
+                "sum": approx(sum(numbers), abs=1e-6) if "sum" in request else None, "mean": mean(numbers, 6),
+                "median": quartile(numbers, 2), "p75": quartile(numbers, 3)}
 
     period, points = Period(request), []
     groups, count = broken_down(
@@ -368,20 +375,25 @@ def trend(events, request):
         request | {"limit": None}, measure)
     groups, others = groups[:request.get("limit", 10)], groups[request.get("limit", 10):]
     rest = {"values": len(others), **counts([event for _, group in others for event in group])}
-    del rest["persons"]
+    del rest["persons"], rest["median"], rest["p75"]
+    undated = {"first_seen": None, "last_seen": None, "last_uuid": None}
     for value, group in groups:
         by_start = grouped(group, lambda event: period.start(event.time))
         points += [{"value": value, "start": start, **counts(by_start[start])} for start in period.starts]
     return {"points": points, "breakdown_values": count, **({"rest": rest} if others else {}),
-            "totals": [{"value": value, **counts(group)} for value, group in groups]}
+            "totals": [{"value": value, **counts(group), **undated} for value, group in groups]}
 
 
 def funnel(events, request):
-    events, names = Period(request).select(with_session_values(events)), request["steps"]
+    period, names = Period(request), request["steps"]
     filters = request.get("step_filters", [{}] * len(names))
     window = dt.timedelta(seconds=request.get("window_seconds", 14 * 86400))
+    events = [event for event in with_session_values(events)
+              if period.first <= event.time.astimezone(period.zone).date()
+              and (event.time - window).astimezone(period.zone).date() <= period.last]
     timelines = grouped(events, lambda e: e.person)
-    entries = [event for event in events if matches(event, names[0], filters[0], request.get("filters", {}))]
+    entries = [event for event in period.select(events)
+               if matches(event, names[0], filters[0], request.get("filters", {}))]
     attempts = collections.defaultdict(list)
     for entry in entries:
         times = [entry.time]
@@ -403,7 +415,7 @@ def funnel(events, request):
         listed = sorted(map(last_id, dropped)) if request.get("list_dropped") else []
         return {"persons": sum(len(best[e.person]) >= step for e in group), "dropped": len(dropped),
                 "median_seconds": approx(statistics.median(gaps), abs=0.001) if gaps else None,
-                "dropped_ids": listed[:request.get("limit", 10)]}
+                "dropped_ids": listed[:request.get("limit", 10)], "open": 0}
 
     groups, count = broken_down(first_of_each_person([e for e in entries if e.time == best[e.person][0]]), request)
     return {"breakdown_values": count, "steps": [{"value": value, "step": step, "event": name, **figures(group, step)}

@@ -13,6 +13,7 @@ from waiting import HANG_SECONDS, wait_for
 from session_site import PERIOD, Site, view
 
 integration, slow = pytest.mark.integration, pytest.mark.slow
+NO_FIGURES = dict.fromkeys(("sum", "mean", "median", "p75", "first_seen", "last_seen", "last_uuid"))
 
 
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))
@@ -130,7 +131,7 @@ def test_pages_referrers_and_persons_as_sdks_send_them(server):
     assert site.query("SELECT distinct_id FROM sessions WHERE referring_domain = '$direct'") == [("www.shop.example",)]
     assert [site.report(filters={"referrer": name})["current"]["views"] for name in ("Google", google[0])] == [3, 1]
     assert [report["current"][name] for name in ("sessions", "persons", "events")] == [14, 14, 15]
-    assert site.report("trend")["totals"] == [{"value": None, "events": 15, "persons": 14, "sum": None, "mean": None}]
+    assert site.report("trend")["totals"] == [{"value": None, "events": 15, "persons": 14, **NO_FIGURES}]
     assert site.report("trend", event="$groupidentify")["hint"] is None
     assert site.report("retention")["cohorts"][0]["persons"] == 14
 
@@ -274,15 +275,16 @@ def test_a_long_value_is_shortened_and_still_filters(server):
     assert listed(site.report(), "pages") == {label: 1, second: 1, "/" + "x" * 199: 1}
     assert site.report(filters={"page": label})["current"]["views"] == 1
     assert site.report("trend", breakdown="$pathname", filters={"$pathname": label})["totals"] == [
-        {"value": label, "events": 1, "persons": 1, "sum": None, "mean": None}]
+        {"value": label, "events": 1, "persons": 1, **NO_FIGURES}]
 
 
 @integration
 def test_the_longest_trend_with_the_most_values_is_answered(server):
     site = server.sites.pop()
     site.send(*(view("ann", 100, f"/{n}") for n in range(101)))
-    trend = ask(site, "trend", {"to": "2025-03-04", "days": 1000, "limit": 100, "breakdown": "$pathname"})
-    assert (len(trend["points"]), trend["breakdown_values"]) == (100_000, 101)
+    for more in {}, {"sum": "revenue"}:
+        trend = ask(site, "trend", {"to": "2025-03-04", "days": 1000, "limit": 100, "breakdown": "$pathname"} | more)
+        assert (len(trend["points"]), trend["breakdown_values"]) == (100_000, 101)
 
 
 def test_the_statements_for_a_large_project_agree_with_the_model(server):
