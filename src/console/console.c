@@ -25,6 +25,7 @@
     X(files, js) \
     X(filters, js) \
     X(format, js) \
+    X(funnel_results, js) \
     X(funnels, js) \
     X(history, js) \
     X(history_read, js) \
@@ -49,6 +50,7 @@
     X(projects, js) \
     X(quarantine, js) \
     X(query, js) \
+    X(rates, js) \
     X(redraw, js) \
     X(rejected, js) \
     X(report_persons, js) \
@@ -71,7 +73,8 @@
     X(traffic_times, js) \
     X(traffic_totals, js) \
     X(trend_examples, js) \
-    X(trends, js)
+    X(trends, js) \
+    X(units, js)
 
 #define EMBED(name, extension) \
     __asm__(".pushsection .rodata\n" \

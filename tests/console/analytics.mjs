@@ -421,7 +421,7 @@ export function analyticsTests() {
       assert.equal(await downloaded(`Download ${label} CSV`),
         await server.cli('saved-report', 'run', 'store', name, '--format', 'spreadsheet', '--table', table));
     }
-    assert.match(await downloaded('Download funnel CSV'), /\n,2,"signup",1,25,3,60\n$/);
+    assert.match(await downloaded('Download funnel CSV'), /\n,2,"signup",1,25,3,60,0\n$/);
     await click('Delete Recent');
     await click('Delete report');
     await shows(page.locator('article h2 a'), [MARKUP, 'Returns', 'Seats', 'Site']);

@@ -155,6 +155,23 @@ export function exampleTests() {
       { '/files/guide.pdf': '2', '/files/terms.pdf': '1', 'https://cdn.example/app.ZIP': '1' });
   });
 
+  test('the web vitals of posthog-js have their page and a rating', async (t) => {
+    const { url, sent } = await startSite(t, 'vital', (snippet) =>
+      sitePage(snippet.replace('defaults:', 'capture_performance: { web_vitals: true }, defaults:')));
+    const visitor = await newVisitor();
+    await visitor.goto(`${url}pricing`);
+    await sent('$pageview', 1);
+    await visitor.waitForFunction('window.__PosthogExtensions__?.postHogWebVitalsCallbacks');
+    await visitor.getByText('About').click(); // the first input settles the largest paint
+    const measured = "SELECT round(JSONExtractFloat(properties, '$web_vitals_LCP_value')) AS ms FROM events WHERE ms > 0";
+    const { ms } = await until('the largest paint', async () => (await server.query(measured, 'vital'))[0], { pause: 500 });
+    await visitor.close();
+    const rating = ms > 4000 ? 'Poor' : ms > 2500 ? 'Needs improvement' : 'Good';
+    await open('projects/vital/trends?days=7');
+    await example('Web vitals', ['Page', '75th percentile', 'Persons', 'Events', 'Median'],
+      { [`/pricing${rating}`]: `${ms.toLocaleString('en')} ms` });
+  });
+
   test('errors of a browser and a server are grouped, and lead to a readable stack', async (t) => {
     const { url, token, sent } = await startSite(t, 'faulty', failingPage);
     const visitor = await newVisitor();
@@ -189,16 +206,19 @@ export function exampleTests() {
 
   test('each error of a report finds its own occurrences in the period, whatever its event holds', async () => {
     const frames = Array.from({ length: 250 }, (_, lineno) => ({ function: MARKUP, filename: 'javascript:alert(1)', lineno }));
-    const odd = [null, 'text', { type: 7, value: {}, stacktrace: { frames: [null, [], { function: [], lineno: 3 }] } },
+    const imported = [{ mangled_name: 'a' }, { resolved_name: 'pay', mangled_name: 'b', source: 'cart.ts', line: 4, column: 2 }];
+    const odd = [null, 'text', { type: 7, value: {}, stacktrace: { frames: [null, [], { function: [], lineno: 3 }, ...imported] } },
       { stacktrace: 'text' }, { value: MARKUP, stacktrace: { frames } }];
     const order = (id, time) => exception([{ type: 'Error', value: `Order ${id} of it's a\\b` }], time);
     const batch = [
       order(1041, '2025-03-02T22:59:59Z'), order(1042, '2025-03-02T23:00:00Z'),
       order('0192f0c1-7b3a-7def-8a11-0242ac120002', '2025-03-04T22:59:59Z'), order(1044, '2025-03-04T23:00:00Z'),
+      exception([{ type: 'Error', value: "Order 1045 of it's a\\b" }], '2025-03-04T22:59:59.9Z', { $host: 'localhost' }),
       exception([{ value: `No user ann@example.com ${'é'.repeat(300)}` }], '2025-03-03T12:00:00Z'),
       exception(odd, '2025-03-03T12:00:00Z', { $error: 'stored '.repeat(40) }),
     ];
     await post('/batch', { api_key: await server.project('odd'), batch });
+    await server.cli('project', 'set', 'odd', '--exclude', '{"hosts":"localhost"}');
     await server.cli('wait');
     await open('projects/odd/trends?event=$exception&breakdown=$error&from=2025-03-03&to=2025-03-04');
     await shows(column(2), ['2', '1', '1']);
@@ -206,21 +226,23 @@ export function exampleTests() {
     for (const [at, expected] of [['2025-03-02 23:00:00', '2025-03-04 22:59:59'], noon, noon].entries()) {
       await column(1).nth(at).getByRole('button').press('Enter');
       await see('Last seen', dialog);
-      assert.deepEqual(await dialog.locator('time').evaluateAll((times) => times.map(({ title }) => title.slice(0, 19))), expected);
+      assert.deepEqual(await dialog.locator('time').evaluateAll((times) => times.map(({ title }) => title.slice(0, 19).replace('T', ' '))), expected);
       if (at === 0) await audit('error-occurrences');
       await page.keyboard.press('Escape');
     }
+    assert.match((await stackOf(await column(1).first().textContent()))[0], /Order 0192f0c1/);
+    await page.keyboard.press('Escape');
     const lines = await stackOf(await column(1).last().textContent());
-    assert.deepEqual(lines.slice(0, 6),
-      ['7', '  ? (3)', '  ?', 'Unnamed error', MARKUP, `  ${MARKUP} (javascript:alert(1):249)`]);
-    assert.deepEqual(lines.slice(203), ['… and 52 more frames in the JSON', '']);
+    assert.deepEqual(lines.slice(0, 8),
+      ['7', '  pay (cart.ts:4:2)', '  a', '  ? (3)', '  ?', 'Unnamed error', MARKUP, `  ${MARKUP} (javascript:alert(1):249)`]);
+    assert.deepEqual(lines.slice(203), ['… and 54 more frames in the JSON', '']);
     assert.equal(await dialog.locator('a, img').count(), 0);
     await page.keyboard.press('Escape');
 
     const ago = (days) => new Date(Date.now() - days * 864e5).toISOString();
     await post('/batch', { api_key: await server.project('daily'), batch: Array.from({ length: 70 }, (_, days) => order(1041, ago(days))) });
     await server.cli('wait');
-    for (const period of ['days=7', 'range=yesterday', 'range=month', 'range=last-month']) {
+    for (const period of ['days=7', 'range=yesterday', 'range=last-week', 'range=month', 'range=last-month']) {
       await page.goto('about:blank');
       await open(`projects/daily/trends?event=$exception&breakdown=$error&timezone=UTC&${period}`);
       await column(1).getByRole('button').click();
@@ -231,10 +253,11 @@ export function exampleTests() {
     await page.keyboard.press('Escape');
   });
 
-  test('leaving a page while an error loads is not reported as a failure', async () => {
-    await page.route(/\/query$/, () => {}, { times: 1 });
-    const control = await column(1).getByRole('button').elementHandle();
-    await Promise.all([page.waitForRequest(/\/query$/), control.click()]);
+  test('leaving a page while a download loads is not reported as a failure', async () => {
+    await column(2).getByRole('button').click();
+    const control = await dialog.getByRole('button', { name: 'Download trend persons CSV' }).elementHandle();
+    await page.route(/\/trend$/, () => {}, { times: 1 });
+    await Promise.all([page.waitForRequest(/\/trend$/), control.click()]);
     await open('projects');
     await page.waitForFunction((button) => !button.ariaBusy, control);
     assert.equal(await page.getByRole('button', { name: 'Dismiss' }).count(), 0);

@@ -5,6 +5,7 @@ import { HANG_MS } from '../../tests/clients/server.mjs';
 import { WEEK, addFilter, choose, event, follow, shows, view } from './analytics.mjs';
 import { exampleTests } from './examples.mjs';
 import { audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, signIn, until } from './fixture.mjs';
+import { subscriptionTests } from './subscriptions.mjs';
 
 const REPORT = /\/(traffic|trend|funnel|retention|catalog)(\?|$)/;
 const visitors = (expected, within = page) => shows(within.locator('.metrics .value').first(), [String(expected)]);
@@ -343,4 +344,5 @@ test('a new project can start with countries, and says where its snippet goes', 
   await see('Approximate, from the visitor’s time zone.', card('Countries'));
 });
 
+subscriptionTests();
 exampleTests();

@@ -22,14 +22,20 @@ function text(value) {
 /** @param {string} separator @param {unknown[]} values */
 const joined = (separator, ...values) => values.map(text).filter(Boolean).join(separator);
 
-/** @param {Json} frame */
+/** PostHog's server renames the fields, so an imported frame has the second names. @param {Json} frame */
 function frameLines(frame) {
-  const place = joined(':', frame.filename, frame.lineno, frame.colno);
+  const name = text(frame.function) || text(frame.resolved_name) || text(frame.mangled_name);
+  const place = joined(
+    ':',
+    frame.filename ?? frame.source,
+    frame.lineno ?? frame.line,
+    frame.colno ?? frame.column,
+  );
   const source = text(frame.context_line);
   const lines = h(
     'span',
     { class: frame.in_app === true ? undefined : 'muted' },
-    `  ${text(frame.function) || '?'}${place && ` (${place})`}\n`,
+    `  ${name || '?'}${place && ` (${place})`}\n`,
     source && `      ${source}\n`,
   );
   lines.style.whiteSpace = 'pre'; // a wrapped line would look like another frame

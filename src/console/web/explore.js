@@ -9,9 +9,9 @@ import { profileLabel, profileNameField, valueLabel } from './filters.js';
 import { capitalize, count } from './format.js';
 import { intervalOf } from './period.js';
 import { eventCatalog, report } from './reports.js';
+import { VITALS } from './units.js';
 
 /** @typedef {import('./api.js').Json} Json */
-/** @typedef {import('./dom.js').Content} Content */
 /** @typedef {import('./analysis.js').Update} Update */
 /**
  * @typedef {object} Catalog
@@ -21,6 +21,7 @@ import { eventCatalog, report } from './reports.js';
  * @property {import('./filters.js').Labels} labels Of properties.
  * @property {(events: string[]) => string[]} numbers Those events' properties that may hold numbers, also as text.
  * @property {(events: string[], property: string) => boolean} has Whether one of those events has that property.
+ * @property {string[]} accounts The properties that name a group.
  * @property {(name: string) => Promise<Json[]>} suggest
  */
 
@@ -54,6 +55,7 @@ const OTHER_LABELS = new Map(
     $prev_pageview_max_scroll_percentage: 'Scroll depth (0 to 1)',
   }),
 );
+for (const [name, { label }] of VITALS) OTHER_LABELS.set(name, label);
 
 /** The properties that the server derives, each with its label and the property that it reads. */
 const DERIVED = [
@@ -64,13 +66,32 @@ const DERIVED = [
 const labelsOf = (properties) => properties.map(({ name, label }) => [name, label]);
 
 /** These can be a breakdown, but not a filter. */
-export const SESSION_LABELS = new Map([
+export const ORIGIN_LABELS = new Map([
+  ['$first_channel', 'Channel of the first visit'],
+  ['$first_referrer', 'Referrer of the first visit'],
+  ['$first_campaign', 'Campaign of the first visit'],
+  ['$first_source', 'Source of the first visit'],
+  ['$first_medium', 'Medium of the first visit'],
   ['$session_channel', 'Channel of the session'],
   ['$session_referrer', 'Referrer of the session'],
   ['$session_campaign', 'Campaign of the session'],
   ['$session_source', 'Source of the session'],
   ['$session_medium', 'Medium of the session'],
 ]);
+
+/** The breakdowns that show a funnel over time. */
+export const TIME_UNITS = new Map([
+  ['$week', 'week'],
+  ['$month', 'month'],
+]);
+
+/** Segment's groups have no type, so any name reads them. @param {Json[]} events Of the catalog. */
+function groupTypes(events) {
+  const types = [...new Set(events.flatMap(({ group_types: own = [] }) => own))].sort();
+  return types.length === 0 && events.some(({ type }) => type === 'group')
+    ? ['segment_group']
+    : types;
+}
 
 /** A shared link cannot read the catalog, so it takes its names from the traffic report. @param {AbortSignal} signal @param {string} project @returns {Promise<Catalog>} */
 async function loadCatalog(signal, project) {
@@ -118,6 +139,8 @@ async function loadCatalog(signal, project) {
     ...[...OTHER_LABELS].filter(([name]) => sent.includes(name)),
     ...labelsOf(DERIVED.filter(({ source }) => has([], source))),
   ]);
+  const types = groupTypes(events);
+  for (const type of types) labels.set(`$groups.${type}`, `Group: ${type}`);
   for (const name of sent) labels.set(name, labels.get(name) ?? name);
   return {
     signal,
@@ -130,6 +153,7 @@ async function loadCatalog(signal, project) {
         ...ofTypes(['string'], chosen).filter((name) => !name.startsWith('$')),
       ].sort(ownFirst),
     has,
+    accounts: types.map((type) => `$groups.${type}`),
     suggest: async (name) => (name === '$page' ? (traffic ??= await loadTraffic(30)).pages : []),
   };
 }
@@ -145,6 +169,7 @@ export const emptyCatalog = (signal, project) => ({
   labels: new Map([...SHARED_LABELS, ...OTHER_LABELS, ...labelsOf(DERIVED)]),
   numbers: () => [],
   has: () => false,
+  accounts: [],
   suggest: async () => [],
 });
 
@@ -178,13 +203,13 @@ export const intervalChoice = (params, update, interval = intervalOf(params)) =>
 /**
  * An option's value is the parameter that it sets.
  * @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update
- * @param {boolean} [offersNames] Whether the report can be split by event name.
+ * @param {string[][]} [own] The options that only this kind of report has.
  */
-export function breakdownChoice({ signal, project, labels }, params, update, offersNames) {
+export function breakdownChoice({ signal, project, labels }, params, update, own = []) {
   const [property, profile] = [params.get('breakdown'), params.get('profile')];
   const options = new Map([['', 'Nothing']]);
-  if (offersNames) options.set('by=event', 'Event name');
-  for (const [name, label] of [...SESSION_LABELS, ...labels])
+  for (const [value, label] of own) options.set(value, label);
+  for (const [name, label] of [...ORIGIN_LABELS, ...labels])
     options.set(`breakdown=${name}`, label);
   if (property)
     options.set(`breakdown=${property}`, options.get(`breakdown=${property}`) ?? property);
@@ -211,14 +236,29 @@ export function breakdownChoice({ signal, project, labels }, params, update, off
   return field('Break down by', named('breakdown', control));
 }
 
-/** @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update @param {Content[]} fields */
-export const builder = (catalog, params, update, ...fields) =>
-  div('card builder', ...fields, breakdownChoice(catalog, params, update));
+/** Offered if the project has groups. @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update */
+export function countChoice({ accounts }, params, update) {
+  const current = params.get('accounts') ?? '';
+  const names = [...new Set(['', ...accounts, current])];
+  return (
+    names.length > 1 &&
+    choice(
+      'Count by',
+      names.map((name) => [name, name ? `Account: ${name.replace('$groups.', '')}` : 'Person']),
+      current,
+      (name) => update({ accounts: name }),
+    )
+  );
+}
+
+/** What the report counts. @param {URLSearchParams} params */
+export const nounOf = (params) => (params.has('accounts') ? 'account' : 'person');
 
 /** @param {URLSearchParams} params */
 export const common = (params) => ({
   breakdown: params.get('breakdown') ?? undefined,
   person_breakdown: params.get('profile') ?? undefined,
+  count_by: params.get('accounts') ?? undefined,
   limit: Number(params.get('limit') ?? SERIES_MAX),
 });
 
@@ -226,7 +266,8 @@ export const common = (params) => ({
 export const groupName = (value, whole, params) =>
   value === null
     ? whole
-    : valueLabel((params.get('breakdown') ?? '').replace(/^\$session_/, ''), value) || '(not set)';
+    : valueLabel((params.get('breakdown') ?? '').replace(/^\$(session|first)_/, ''), value) ||
+      '(not set)';
 
 /** @param {Json[]} rows @returns {[string | null, Json[]][]} */
 export const groups = (rows) => groupBy(rows, ({ value }) => value);
@@ -234,13 +275,14 @@ export const groups = (rows) => groupBy(rows, ({ value }) => value);
 /** Says so if the breakdown is cut. @param {Json} result @param {Json} request @param {Update} [update] */
 export const omitted = (
   { breakdown_values: total },
-  { limit = VALUES_MAX, rank_by: measure = 'persons' },
+  { limit = VALUES_MAX, rank_by: measure = 'persons', breakdown, count_by: accounts },
   update,
 ) =>
   total > limit &&
+  !TIME_UNITS.has(breakdown) &&
   div(
     'muted',
-    `Showing the ${limit} largest of ${count(total, 'value')}, by ${measure}. `,
+    `Showing the ${limit} largest of ${count(total, 'value')}, by ${accounts && measure === 'persons' ? 'accounts' : measure}. `,
     update &&
       limit < VALUES_MAX &&
       button('Show more', () => update({ limit: String(VALUES_MAX) }), 'link'),

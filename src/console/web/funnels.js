@@ -1,33 +1,26 @@
 // The funnel report and the editor of its steps.
-import { nothingFound } from './analysis.js';
-import { bar } from './chart.js';
-import { button, card, named } from './components.js';
-import { csvButton } from './csv.js';
-import { showDetails } from './dialog.js';
+import { button, named } from './components.js';
 import { div, h } from './dom.js';
 import {
-  builder,
+  TIME_UNITS,
+  breakdownChoice,
   choice,
   common,
-  groupName,
-  groups,
+  countChoice,
   nameChoice,
-  titleFor,
   withCatalog,
 } from './explore.js';
 import {
   askFilter,
-  describe,
   filterAddition,
   filterChange,
   filterChips,
   filterObject,
   filtersIn,
 } from './filters.js';
-import { count, isFromSdk, number, percent, seconds } from './format.js';
-import { personList, personsButton } from './report_persons.js';
+import { capitalize, isFromSdk, seconds } from './format.js';
+import { funnelCards } from './funnel_results.js';
 
-/** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
 /** @typedef {import('./analysis.js').Update} Update */
 
@@ -38,6 +31,8 @@ const WINDOWS = {
   604800: '7 days',
   1209600: '14 days',
   2592000: '30 days',
+  5184000: '60 days',
+  7776000: '90 days',
 };
 const DEFAULT_WINDOW = '1209600';
 
@@ -100,76 +95,6 @@ function stepEditor({ signal, project, names, labels, suggest }, params, update,
   );
 }
 
-/** @param {Catalog} catalog @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
-function funnel(catalog, [value, steps], params, request) {
-  const entered = steps[0].persons;
-  const converted = steps[steps.length - 1].persons;
-  const note = `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, 'person')}`;
-  const actions = csvButton(`funnel ${groupName(value, '', params)}`.trim(), steps);
-  /** @param {Json} row @param {boolean} dropped */
-  const showPersons = ({ step, event }, dropped) =>
-    showDetails(
-      titleFor(
-        `${dropped ? 'Dropped off before' : 'Reached'} step ${step}: ${event}`,
-        value,
-        params,
-      ),
-      personList(catalog, 'funnel', { ...request, value, step, dropped }),
-    );
-  return card(
-    { title: groupName(value, 'All persons', params), note, actions },
-    h(
-      'ol',
-      { class: 'funnel' },
-      steps.map((row, at) => {
-        const { event, persons, dropped, median_seconds: median } = row;
-        const filters = [...(at ? [] : filtersIn(params, 'filter')), ...stepFilters(params, at)];
-        const lost =
-          at > 0 && `${number(dropped)} dropped off (${percent(dropped, steps[at - 1].persons)})`;
-        return h(
-          'li',
-          {},
-          div(
-            'toolbar',
-            div(
-              '',
-              h('strong', {}, `${at + 1}. ${event}`),
-              filters.map((filter) => ` · ${describe(filter, catalog.labels)}`),
-            ),
-            div(
-              '',
-              h('strong', {}, percent(persons, entered)),
-              h(
-                'span',
-                { class: 'muted' },
-                ' · ',
-                personsButton(count(persons, 'person'), persons, () => showPersons(row, false)),
-              ),
-            ),
-          ),
-          bar(persons / entered),
-          lost &&
-            div(
-              'muted',
-              personsButton(lost, dropped, () => showPersons(row, true)),
-              median !== null && ` · median time ${seconds(median)}`,
-            ),
-        );
-      }),
-    ),
-  );
-}
-
-/** @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request */
-export function funnelCards(catalog, result, params, request) {
-  const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
-  if (funnels.length === 0) return div('card', nothingFound());
-  return div(
-    funnels.length > 1 ? 'halves' : 'stack',
-    funnels.map((group) => funnel(catalog, group, params, request)),
-  );
-}
-
 export const funnelsTab = withCatalog((catalog) => ({
   operation: 'funnel',
   filterNote: 'A property is that of the first step. Each step also has its own filters.',
@@ -187,10 +112,8 @@ export const funnelsTab = withCatalog((catalog) => ({
     const within = params.get('window') ?? DEFAULT_WINDOW;
     const next =
       catalog.names.find((name) => !steps.includes(name) && !isFromSdk(name)) ?? catalog.names[0];
-    return builder(
-      catalog,
-      params,
-      update,
+    return div(
+      'card builder',
       div(
         'steps',
         steps.map((_, at) => stepEditor(catalog, params, update, steps, at)),
@@ -206,6 +129,13 @@ export const funnelsTab = withCatalog((catalog) => ({
         within,
         (window) => update({ window }),
       ),
+      breakdownChoice(
+        catalog,
+        params,
+        update,
+        [...TIME_UNITS].map(([name, unit]) => [`breakdown=${name}`, capitalize(unit)]),
+      ),
+      countChoice(catalog, params, update),
     );
   },
   render: (result, params, _update, request) => funnelCards(catalog, result, params, request),

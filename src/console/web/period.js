@@ -17,6 +17,7 @@ const RANGES = [
   ['30', 'Last 30 days'],
   ['90', 'Last 90 days'],
   ['365', 'Last 365 days'],
+  ['last-week', 'Last week'],
   ['month', 'This month'],
   ['last-month', 'Last month'],
   ['all', 'All time'],
@@ -24,6 +25,7 @@ const RANGES = [
 /** The API's names for the ranges that the server resolves. */
 const API_RANGES = new Map([
   ['yesterday', 'yesterday'],
+  ['last-week', 'last_week'],
   ['month', 'this_month'],
   ['last-month', 'last_month'],
 ]);
@@ -66,7 +68,7 @@ const dayAt = (ms) => new Date(ms).toJSON()?.slice(0, 10) ?? '';
 export const addDays = (day, days) => dayAt(Date.parse(day) + days * DAY_MS);
 
 /** The first day of a month, counted from that of `day`. @param {string} day @param {number} [months] */
-const monthStart = (day, months = 0) =>
+export const monthStart = (day, months = 0) =>
   dayAt(Date.UTC(Number(day.slice(0, 4)), Number(day.slice(5, 7)) - 1 + months));
 
 /** The first and last day of the period in the URL, by the browser's clock. @param {URLSearchParams} params */
@@ -76,6 +78,10 @@ export function daysOf(params) {
   if (range === 'this_month') return { first: monthStart(today), last: today, today };
   if (range === 'last_month')
     return { first: monthStart(today, -1), last: addDays(monthStart(today), -1), today };
+  if (range === 'last_week') {
+    const sunday = addDays(today, -(new Date(today).getUTCDay() || 7));
+    return { first: addDays(sunday, -6), last: sunday, today };
+  }
   const last = range === 'yesterday' ? addDays(today, -1) : (to ?? today);
   return { first: from ?? addDays(last, 1 - days), last, today };
 }
@@ -166,7 +172,7 @@ export function intervalOf(params, most = 100) {
   const length =
     from && to
       ? (Date.parse(to) - Date.parse(from)) / DAY_MS + 1
-      : (days ?? (range === 'yesterday' ? 1 : 31));
+      : (days ?? { yesterday: 1, last_week: 7 }[String(range)] ?? 31);
   return (
     params.get('interval') ??
     (24 * length <= most ? 'hour' : length <= most ? 'day' : length <= 7 * most ? 'week' : 'month')

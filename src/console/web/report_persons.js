@@ -69,9 +69,12 @@ export function personList({ signal, project }, kind, request) {
   return region;
 }
 
+/** @param {Json} request */
+export const listsPersons = (request) => !isShared && !request.count_by;
+
 /**
- * A number that opens its persons. It stays text if there are none, and for viewers.
- * @param {string} text @param {number} persons @param {() => unknown} open
+ * A number that opens its persons. It stays text if there are none, for accounts, and for viewers.
+ * @param {Json} request @param {string} text @param {number} persons @param {() => unknown} open
  */
-export const personsButton = (text, persons, open) =>
-  persons > 0 && !isShared ? button(text, open, 'link persons') : text;
+export const personsButton = (request, text, persons, open) =>
+  persons > 0 && listsPersons(request) ? button(text, open, 'link persons') : text;

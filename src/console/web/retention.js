@@ -5,13 +5,15 @@ import { csvButton } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 import {
-  builder,
+  breakdownChoice,
   choice,
   common,
+  countChoice,
   groupName,
   groups,
   intervalChoice,
   nameChoice,
+  nounOf,
   titleFor,
   withCatalog,
 } from './explore.js';
@@ -27,6 +29,7 @@ const COHORTS_WANTED = 14;
 /** @param {Catalog} catalog @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
 function cohortTable(catalog, [value, cohorts], params, request) {
   const { interval, cohort, event = 'any event', return_event: returnEvent = event } = request;
+  const noun = nounOf(params);
   /** @param {string} start @param {number} [returned] */
   function showPersons(start, returned) {
     const part =
@@ -57,9 +60,11 @@ function cohortTable(catalog, [value, cohorts], params, request) {
             at === ended
               ? 'running'
               : `heat-${Math.min(5, Math.ceil((4 * returned[at]) / persons / best))}`,
-          title: `${count(returned[at], 'person')}${at === ended ? ' so far' : ''}`,
+          title: `${count(returned[at], noun)}${at === ended ? ' so far' : ''}`,
         },
-        personsButton(percent(returned[at], persons), returned[at], () => showPersons(start, at)),
+        personsButton(request, percent(returned[at], persons), returned[at], () =>
+          showPersons(start, at),
+        ),
       ),
     'heat',
   ];
@@ -69,13 +74,14 @@ function cohortTable(catalog, [value, cohorts], params, request) {
     (running ? ` A dashed ${interval} is still running, or cut off by the period.` : '');
   const actions = csvButton(`retention ${groupName(value, '', params)}`.trim(), cohorts);
   return card(
-    { title: groupName(value, 'All persons', params), note, actions },
+    { title: groupName(value, `All ${noun}s`, params), note, actions },
     table(
       [
         ['Cohort', ({ start }) => intervalLabel(start, interval)],
         [
-          'Persons',
-          ({ start, persons }) => personsButton(number(persons), persons, () => showPersons(start)),
+          `${capitalize(noun)}s`,
+          ({ start, persons }) =>
+            personsButton(request, number(persons), persons, () => showPersons(start)),
           'number',
         ],
         ...Array.from({ length: width }, (_, at) => column(at)),
@@ -112,10 +118,8 @@ export const retentionTab = withCatalog((catalog) => ({
     return_event: params.get('return') ?? undefined,
   }),
   controls: (params, update) =>
-    builder(
-      catalog,
-      params,
-      update,
+    div(
+      'card builder',
       nameChoice(
         'First did',
         catalog.names,
@@ -140,6 +144,8 @@ export const retentionTab = withCatalog((catalog) => ({
         'The same',
       ),
       intervalChoice(params, update, intervalOf(params, COHORTS_WANTED)),
+      breakdownChoice(catalog, params, update),
+      countChoice(catalog, params, update),
     ),
   render: (result, params, _update, request) => cohortCards(catalog, result, params, request),
 }));

@@ -7,6 +7,7 @@ import { filterChange, filtersFrom } from './filters.js';
 import { live } from './live.js';
 import { periodLabel, periodParams, serverZone } from './period.js';
 import { routeParams, setParams, withParams } from './route.js';
+import { OF_PROPERTY } from './units.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -73,6 +74,7 @@ export function reopen({ name, kind, measure, request: stored }) {
       cohort,
       limit,
       profile: request.person_breakdown,
+      accounts: request.count_by,
       of: request.sum,
       rank: measure && measure !== request.rank_by ? request.rank_by : null,
       step: request.steps,
@@ -99,7 +101,7 @@ export function reopen({ name, kind, measure, request: stored }) {
 function fieldsOf(params, requestOf) {
   const fields = requestOf(params);
   const measure = params.get('metric') ?? params.get('count') ?? undefined;
-  const lacksProperty = ['sum', 'mean'].includes(measure ?? '') && !fields.sum;
+  const lacksProperty = OF_PROPERTY.includes(measure ?? '') && !fields.sum;
   if (['all', 'since'].includes(params.get('range') ?? '')) delete fields.to;
   return { ...fields, measure: lacksProperty ? undefined : measure };
 }

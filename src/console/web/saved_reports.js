@@ -15,7 +15,7 @@ import { div, h, replace } from './dom.js';
 import { emptyCatalog, omitted } from './explore.js';
 import { describe, filtersIn } from './filters.js';
 import { capitalize } from './format.js';
-import { funnelCards } from './funnels.js';
+import { funnelCards } from './funnel_results.js';
 import { periodLabel } from './period.js';
 import { report } from './reports.js';
 import { cohortCards } from './retention.js';

@@ -1,4 +1,4 @@
-// Links to trends of what PostHog's SDKs record by themselves.
+// Links to trends of revenue, and of what PostHog's SDKs record by themselves.
 import { isShared } from './api.js';
 import { div, h } from './dom.js';
 import { withPeriodOf } from './period.js';
@@ -7,15 +7,28 @@ import { routePath, withParams } from './route.js';
 /**
  * @typedef {object} Example
  * @property {string} label
- * @property {string[]} events
+ * @property {string[]} [events] Without them, it takes one that has the property.
  * @property {string} reads The stored property without which it shows nothing.
  * @property {Record<string, string>} params
  */
 
 const DEPTH = '$prev_pageview_max_scroll_percentage';
+const LCP = '$web_vitals_LCP_value';
+const PAYMENT = /paid|payment|purchase|order.completed/i;
 
 /** @type {Example[]} */
 const EXAMPLES = [
+  {
+    label: 'Revenue by source',
+    reads: 'revenue',
+    params: { count: 'sum', of: 'revenue', breakdown: '$first_channel' },
+  },
+  {
+    label: 'Web vitals',
+    events: ['$web_vitals'],
+    reads: LCP,
+    params: { count: 'p75', of: LCP, rank: 'events', breakdown: '$page' },
+  },
   {
     label: 'Errors',
     events: ['$exception'],
@@ -57,12 +70,22 @@ const EXAMPLES = [
 export const exampleLabel = (current) =>
   EXAMPLES.find(
     ({ events, params }) =>
-      String(events) === String(current.getAll('event')) &&
+      (!events || String(events) === String(current.getAll('event'))) &&
       Object.entries(params).every(([name, value]) => current.get(name) === value),
   )?.label;
 
-/** @param {Example} example @param {URLSearchParams} current Its period is kept. */
-function exampleLink({ label, events, params }, current) {
+/** A cart or a checkout can have a revenue too. @param {import('./explore.js').Catalog} catalog @param {string} property */
+function eventWith({ names, has }, property) {
+  const found = names.filter((name) => has([name], property));
+  return found.find((name) => PAYMENT.test(name)) ?? found[0];
+}
+
+/** @param {import('./explore.js').Catalog} catalog @param {Example} example @param {URLSearchParams} current Its period is kept. */
+function exampleLink(
+  catalog,
+  { label, reads, events = [eventWith(catalog, reads)], params },
+  current,
+) {
   const pairs = [...events.map((name) => ['event', name]), ...Object.entries(params)];
   const href = withParams(routePath(), withPeriodOf(current, new URLSearchParams(pairs)));
   return h('a', { href, class: 'button chip' }, label);
@@ -72,15 +95,15 @@ function exampleLink({ label, events, params }, current) {
  * The examples for which the project has data. Viewers may not read their properties.
  * @param {import('./explore.js').Catalog} catalog @param {URLSearchParams} params
  */
-export function exampleLinks({ has }, params) {
-  const usable = EXAMPLES.filter(({ events, reads }) => has(events, reads));
+export function exampleLinks(catalog, params) {
+  const usable = EXAMPLES.filter(({ events = [], reads }) => catalog.has(events, reads));
   return (
     !isShared &&
     usable.length > 0 &&
     div(
       'row examples',
       div('muted', 'Examples'),
-      usable.map((example) => exampleLink(example, params)),
+      usable.map((example) => exampleLink(catalog, example, params)),
     )
   );
 }

@@ -1,6 +1,5 @@
 // The trend report: a measure of events over time.
 import { nothingFound } from './analysis.js';
-import { isShared } from './api.js';
 import { SERIES_MAX, intervalChart } from './chart.js';
 import { button, card, named, table } from './components.js';
 import { csvButton } from './csv.js';
@@ -8,23 +7,26 @@ import { showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { errorButton } from './error_occurrences.js';
 import {
-  SESSION_LABELS,
+  ORIGIN_LABELS,
   VALUES_MAX,
   breakdownChoice,
   choice,
   common,
+  countChoice,
   groupName,
   groups,
   intervalChoice,
   nameChoice,
+  nounOf,
   withCatalog,
 } from './explore.js';
 import { profileLabel } from './filters.js';
-import { capitalize, count, intervalLabel, seconds } from './format.js';
+import { capitalize, count, intervalLabel } from './format.js';
 import { currentInterval, intervalOf } from './period.js';
-import { personList, personsButton } from './report_persons.js';
+import { listsPersons, personList, personsButton } from './report_persons.js';
 import { report } from './reports.js';
 import { exampleLabel, exampleLinks } from './trend_examples.js';
+import { OF_PROPERTY, UNITS, VITALS, rating, withUnit } from './units.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
@@ -35,13 +37,13 @@ const EVENTS_MAX = 20;
 /** @param {URLSearchParams} params */
 const eventsOf = (params) => [...new Set(params.getAll('event'))];
 
-/** What a trend charts, and the property that a sum or mean needs. @param {Catalog} catalog @param {URLSearchParams} params */
+/** What a trend charts, and the property that a sum, mean or percentile needs. @param {Catalog} catalog @param {URLSearchParams} params */
 export function measureOf({ numbers }, params) {
   const [measure, sum] = [
     params.get('count') ?? '',
     params.get('of') ?? numbers(eventsOf(params))[0],
   ];
-  return sum && ['sum', 'mean'].includes(measure)
+  return sum && OF_PROPERTY.includes(measure)
     ? { measure, sum }
     : { measure: measure === 'persons' ? measure : 'events' };
 }
@@ -51,28 +53,17 @@ export const rankOf = (catalog, params) =>
   ['events', 'persons'].find((name) => name === params.get('rank')) ??
   measureOf(catalog, params).measure;
 
-/** @param {number | null} value */
-const amount = (value) =>
-  value === null
-    ? '–'
-    : value.toLocaleString('en', { maximumFractionDigits: Math.abs(value) < 1 ? 4 : 2 });
-
-/** How to write the properties of posthog-js that have a unit. @type {Map<string, (value: number) => string>} */
-const UNITS = new Map([
-  ['$prev_pageview_max_scroll_percentage', (share) => `${Math.round(100 * share)}%`],
-  ['$prev_pageview_duration', seconds],
-]);
-
-/** A sum or mean, in its property's unit. @param {number | null} value @param {string} [property] */
-function withUnit(value, property = '') {
-  const format = UNITS.get(property);
-  return format && value !== null ? format(value) : amount(value);
-}
-
 /** The figures of a property. Adding up depths or times says little, so that sum is shown only on request. @param {string} [property] */
 function figuresOf(property) {
   if (!property) return [];
+  if (VITALS.has(property)) return ['p75', 'median'];
   return UNITS.has(property) ? ['mean'] : ['sum', 'mean'];
+}
+
+/** @param {string} measure @param {URLSearchParams} params */
+function measureName(measure, params) {
+  if (measure === 'p75') return '75th percentile';
+  return measure === 'persons' ? `${nounOf(params)}s` : measure;
 }
 
 /** @param {string | null} value @param {URLSearchParams} params */
@@ -145,32 +136,36 @@ function totalsWithRest({ totals, rest }) {
 
 /**
  * The charted measure is the first column, so that a phone shows it.
- * @param {Catalog} catalog @param {Json[]} rows @param {URLSearchParams} params @param {(row: Json) => unknown} open
+ * @param {Catalog} catalog @param {Json[]} rows @param {URLSearchParams} params @param {Json} request
+ * @param {(row: Json) => unknown} open
  */
-function totalsTable(catalog, rows, params, open) {
+function totalsTable(catalog, rows, params, request, open) {
   const { measure, sum } = measureOf(catalog, params);
   const property = params.get('profile') ?? params.get('breakdown') ?? 'Event';
   const heading = params.has('profile')
     ? profileLabel(property)
-    : (SESSION_LABELS.get(property) ?? catalog.labels.get(property) ?? property);
+    : (ORIGIN_LABELS.get(property) ?? catalog.labels.get(property) ?? property);
   const measures = new Set([measure, 'persons', 'events', ...figuresOf(sum)]);
   /** @param {Json} row @param {string} name */
-  const figure = (row, name) => withUnit(row[name], ['sum', 'mean'].includes(name) ? sum : '');
-  /** The row of the other values has no persons. @param {Json} row */
+  const figure = (row, name) => withUnit(row[name], OF_PROPERTY.includes(name) ? sum : '');
+  /** @param {Json} row */
   const nameCell = (row) =>
-    params.get('breakdown') === '$error' && row.value && row.persons !== null
-      ? errorButton(catalog, row.value, eventsOf(params), params)
-      : lineName(row.value, params);
+    row.value && row.last_uuid ? errorButton(catalog.project, row) : lineName(row.value, params);
+  /** A phone would not show a further column. @param {Json} row */
+  function ratedName(row) {
+    const rated = measure === 'p75' && rating(sum, row.p75);
+    return rated ? div('toolbar', div('', nameCell(row)), rated) : nameCell(row);
+  }
   /** @param {string} name @returns {import('./components.js').Column} */
   const column = (name) => [
-    capitalize(name),
+    capitalize(measureName(name, params)),
     (row) =>
       [measure, 'persons'].includes(name)
-        ? personsButton(figure(row, name), row.persons, () => open(row))
+        ? personsButton(request, figure(row, name), row.persons, () => open(row))
         : figure(row, name),
     'number',
   ];
-  return div('totals', table([[heading, nameCell], ...[...measures].map(column)], rows, 'grid'));
+  return div('totals', table([[heading, ratedName], ...[...measures].map(column)], rows, 'grid'));
 }
 
 /**
@@ -205,15 +200,16 @@ export function trendCards(catalog, result, params, request) {
     name: lineName(value, params),
     colour,
     values: points.map((point) => point[measure] ?? NaN),
-    select: isShared ? undefined : (at) => open(points[at]),
+    select: listsPersons(request) ? (at) => open(points[at]) : undefined,
   }));
   const rank = rankOf(catalog, params);
-  const ranked = rank === measure ? 'largest values' : `values with the most ${rank}`;
+  const ranked =
+    rank === measure ? 'largest values' : `values with the most ${measureName(rank, params)}`;
   const charted = result.totals.length > SERIES_MAX ? `, for the ${SERIES_MAX} ${ranked}` : '';
   const example = exampleLabel(params);
   const property = sum && !example ? ` of ${catalog.labels.get(sum) ?? sum}` : '';
-  const caption = `${capitalize(measure)}${property} per ${interval}${charted}`;
-  const isCount = measure !== 'mean' && !UNITS.has(sum ?? '');
+  const caption = `${capitalize(measureName(measure, params))}${property} per ${interval}${charted}`;
+  const isCount = ['events', 'persons', 'sum'].includes(measure) && !UNITS.has(sum ?? '');
   const chart = intervalChart(
     starts,
     interval,
@@ -221,10 +217,13 @@ export function trendCards(catalog, result, params, request) {
     currentInterval(starts, params),
     isCount ? undefined : (value) => withUnit(value, sum),
   );
-  const figures = totalsTable(catalog, totals, params, open);
+  const figures = totalsTable(catalog, totals, params, request, open);
   return [
     card(
-      { title: example ?? lineName(null, params), note: !example && caption },
+      {
+        title: example ?? lineName(null, params),
+        note: example ? VITALS.get(sum ?? '')?.label : caption,
+      },
       example ? [figures, h('header', { class: 'muted' }, caption), chart] : [chart, figures],
       div(
         'row end list-foot',
@@ -298,19 +297,20 @@ export const trendsTab = withCatalog((catalog) => ({
   controls(params, update) {
     const { measure, sum } = measureOf(catalog, params);
     const numbers = catalog.numbers(eventsOf(params));
-    const measures = ['events', 'persons', ...(sum || numbers.length ? ['sum', 'mean'] : [])];
+    const measures = ['events', 'persons', ...(sum || numbers.length ? OF_PROPERTY : [])];
     return div(
       'card builder',
       eventChoices(catalog, params, update),
       choice(
         'Measure',
-        measures.map((name) => [name, capitalize(name)]),
+        measures.map((name) => [name, capitalize(measureName(name, params))]),
         measure,
         (value) => update({ count: value, rank: '' }),
       ),
       sum && nameChoice('Of property', numbers, sum, (of) => update({ of })),
       intervalChoice(params, update),
-      breakdownChoice(catalog, params, update, true),
+      breakdownChoice(catalog, params, update, [['by=event', 'Event name']]),
+      countChoice(catalog, params, update),
       exampleLinks(catalog, params),
     );
   },

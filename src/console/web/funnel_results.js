@@ -1,0 +1,226 @@
+// A funnel's result: its steps, the comparison of a breakdown's values, or conversion over time.
+import { nothingFound } from './analysis.js';
+import { bar, groupBy, intervalChart } from './chart.js';
+import { card, table } from './components.js';
+import { csvButton } from './csv.js';
+import { showDetails } from './dialog.js';
+import { div, h } from './dom.js';
+import { TIME_UNITS, groupName, groups, nounOf, titleFor } from './explore.js';
+import { describe, filtersIn } from './filters.js';
+import { capitalize, count, intervalLabel, number, percent, seconds } from './format.js';
+import { addDays, monthStart } from './period.js';
+import { compareRates, intervalText, rateOf } from './rates.js';
+import { personList, personsButton } from './report_persons.js';
+
+/** @typedef {import('./api.js').Json} Json */
+/** @typedef {[value: string | null, steps: Json[]]} Funnel */
+/** @typedef {{ catalog: import('./explore.js').Catalog, params: URLSearchParams, request: Json, share: number }} Context */
+
+const LIST = new Intl.ListFormat('en');
+const LIST_TITLES = {
+  reached: 'Reached',
+  dropped: 'Dropped off before',
+  open: 'Still open before',
+};
+
+/** A funnel's figures from its first step to its last. @param {Json[]} steps */
+const endsOf = (steps) => ({
+  entered: steps[0].persons,
+  converted: steps[steps.length - 1].persons,
+  open: steps.reduce((sum, { open }) => sum + open, 0),
+});
+
+/** @param {Context} context @param {string} text @param {number} persons @param {Json} row @param {keyof typeof LIST_TITLES} who */
+const stepButton = ({ catalog, params, request }, text, persons, { value, step, event }, who) =>
+  personsButton(request, text, persons, () =>
+    showDetails(
+      titleFor(`${LIST_TITLES[who]} step ${step}: ${event}`, value, params),
+      personList(catalog, 'funnel', {
+        ...request,
+        value,
+        step,
+        dropped: who === 'dropped',
+        open: who === 'open',
+      }),
+    ),
+  );
+
+/** Those who took the step before, but not this one. @param {Context} context @param {Json} row @param {number} before */
+function losses(context, row, before) {
+  /** @param {number} persons @param {string} words @param {'dropped' | 'open'} who */
+  const part = (persons, words, who) =>
+    stepButton(
+      context,
+      `${number(persons)} ${words} (${percent(persons, before)})`,
+      persons,
+      row,
+      who,
+    );
+  return div(
+    'muted',
+    part(row.dropped - row.open, 'dropped off', 'dropped'),
+    row.open > 0 && [' · ', part(row.open, 'still open', 'open')],
+    row.median_seconds !== null && ` · median time ${seconds(row.median_seconds)}`,
+  );
+}
+
+/** @param {Context} context @param {Json[]} steps @param {number} at */
+function stepItem(context, steps, at) {
+  const { catalog, params, share } = context;
+  const [row, entered] = [steps[at], steps[0].persons];
+  const filters = filtersIn(params, ...(at ? [] : ['filter']), `step${at + 1}`);
+  const reached = count(row.persons, nounOf(params));
+  return h(
+    'li',
+    {},
+    div(
+      'toolbar',
+      div(
+        '',
+        h('strong', {}, `${at + 1}. ${row.event}`),
+        filters.map((filter) => ` · ${describe(filter, catalog.labels)}`),
+      ),
+      div(
+        '',
+        h('strong', {}, percent(row.persons, entered)),
+        h(
+          'span',
+          { class: 'muted' },
+          ' · ',
+          stepButton(context, reached, row.persons, row, 'reached'),
+        ),
+      ),
+    ),
+    bar(row.persons / entered),
+    at > 0 && losses(context, row, steps[at - 1].persons),
+    at > 0 &&
+      row.value !== null &&
+      div('muted', `95% interval: ${intervalText(rateOf(row.persons, entered, share))}`),
+  );
+}
+
+/** @param {Context} context @param {Funnel} funnel */
+function stepsCard(context, [value, steps]) {
+  const { params } = context;
+  const { entered, converted, open } = endsOf(steps);
+  const note =
+    `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, nounOf(params))}` +
+    (open ? `. ${number(open)} can still convert.` : '');
+  const actions = csvButton(`funnel ${groupName(value, '', params)}`.trim(), steps);
+  return card(
+    { title: groupName(value, `All ${nounOf(params)}s`, params), note, actions },
+    h(
+      'ol',
+      { class: 'funnel' },
+      steps.map((_, at) => stepItem(context, steps, at)),
+    ),
+  );
+}
+
+/** Compares each value with `control`, or else with the largest. @param {Context} context @param {Funnel[]} funnels */
+function comparisonCard({ params, share }, funnels) {
+  // Those without a value took no part in a test.
+  const valued = funnels.filter(([value]) => value !== '');
+  const rates = (valued.length > 1 ? valued : funnels).map(([value, steps]) => {
+    const { converted, entered, open } = endsOf(steps);
+    return {
+      value,
+      open,
+      name: `“${groupName(value, '', params)}”`,
+      ...rateOf(converted, entered, share),
+    };
+  });
+  const baseline = rates.find(({ value }) => value === 'control') ?? rates[0];
+  const others = rates.filter((rate) => rate !== baseline);
+  const verdicts = new Map(groupBy(others, (rate) => compareRates(rate, baseline, others.length)));
+  /** @param {ReturnType<typeof compareRates>} verdict @param {(names: string, one: boolean) => string} say */
+  function sentence(verdict, say) {
+    const names = verdicts.get(verdict)?.map(({ name }) => name);
+    return names && h('p', {}, say(LIST.format(names), names.length === 1));
+  }
+  /** @param {'better' | 'worse'} way */
+  const difference = (way) =>
+    sentence(
+      way,
+      (names, one) =>
+        `${names} ${one ? 'converts' : 'convert'} ${way} than ${baseline.name}. That is unlikely to be chance.`,
+    );
+  return card(
+    { title: 'Do the rates differ?' },
+    div(
+      'stack padded verdicts',
+      difference('better'),
+      difference('worse'),
+      sentence(
+        'unclear',
+        (names) => `No clear difference from ${baseline.name}: ${names}. It may be chance.`,
+      ),
+      sentence('few', (names) => `Too little data to compare with ${baseline.name}: ${names}.`),
+      rates.some(({ open }) => open) &&
+        div('muted', 'Some windows are still open, so this can change.'),
+    ),
+  );
+}
+
+/** The response has only the intervals in which someone started. @param {string} first @param {string} last @param {string} unit */
+function startsBetween(first, last, unit) {
+  const starts = [];
+  for (let day = first; day <= last; day = unit === 'week' ? addDays(day, 7) : monthStart(day, 1))
+    starts.push(day);
+  return starts;
+}
+
+/** @param {Context} context @param {Funnel[]} funnels @param {string} unit */
+function timeCard(context, funnels, unit) {
+  const rows = funnels.map(([start, steps]) => ({ start, steps, ...endsOf(steps) }));
+  const starts = startsBetween(String(rows[0].start), String(rows[rows.length - 1].start), unit);
+  const charted = starts.map((day) => rows.find(({ start }) => start === day));
+  const values = charted.map((row) => (row ? (100 * row.converted) / row.entered : NaN));
+  const firstOpen = charted.findIndex((row) => row?.open);
+  /** @param {number} persons @param {Json} step */
+  const reached = (persons, step) => stepButton(context, number(persons), persons, step, 'reached');
+  /** @type {import('./components.js').Column[]} */
+  const columns = [
+    ['Started', ({ start }) => intervalLabel(start, unit)],
+    ['Conversion', ({ converted, entered }) => percent(converted, entered), 'number'],
+    [
+      '95% interval',
+      ({ converted, entered }) => intervalText(rateOf(converted, entered, context.share)),
+      'number',
+    ],
+    [
+      `${capitalize(nounOf(context.params))}s`,
+      ({ entered, steps }) => reached(entered, steps[0]),
+      'number',
+    ],
+    ['Converted', ({ converted, steps }) => reached(converted, steps.at(-1)), 'number'],
+    ['Still open', ({ open }) => number(open), 'number'],
+  ];
+  return card(
+    {
+      title: `Conversion by ${unit}`,
+      note: `By the ${unit} of the first step.${firstOpen < 0 ? '' : ' Dotted rates can still rise.'}`,
+      actions: csvButton(
+        `funnel by ${unit}`,
+        funnels.flatMap(([, steps]) => steps),
+      ),
+    },
+    intervalChart(starts, unit, [{ name: 'Conversion', values }], firstOpen, (rate) =>
+      percent(rate, 100),
+    ),
+    table(columns, rows, 'grid'),
+  );
+}
+
+/** @param {import('./explore.js').Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request */
+export function funnelCards(catalog, result, params, request) {
+  const context = { catalog, params, request, share: result.sample_share };
+  const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
+  const unit = TIME_UNITS.get(request.breakdown);
+  if (funnels.length === 0) return div('card', nothingFound());
+  if (unit) return timeCard(context, funnels, unit);
+  const cards = funnels.map((funnel) => stepsCard(context, funnel));
+  return funnels.length > 1
+    ? div('stack', comparisonCard(context, funnels), div('halves', cards))
+    : div('stack', cards);
+}

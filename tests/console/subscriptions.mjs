@@ -1,0 +1,126 @@
+// A product with trials: open windows, an A/B test, conversion over time, first visits, accounts and web vitals.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { compareRates, intervalText } from '../../src/console/web/rates.js';
+import { choose, follow, shows } from './analytics.mjs';
+import { audit, click, dialog, downloaded, open, page, post, rows, see, server } from './fixture.mjs';
+
+const ago = (days) => new Date(Date.now() - days * 864e5).toISOString();
+const FUNNEL = 'projects/saas/funnels?step=trial&step=paid&days=90&timezone=UTC';
+
+// 200 trials began 70 to 30 days ago, and two persons share a company. After 15 days, 10 of the variant control paid,
+// and 25 of the variant short. Three more trials began yesterday.
+function trials() {
+  const batch = [];
+  for (let n = 0; n < 203; n++) {
+    const [began, variant] = [n < 200 ? 70 - 10 * (n % 5) : 1, n < 100 || n >= 200 ? 'control' : 'short'];
+    const add = (event, days, properties) => batch.push({ event, distinct_id: `user${n}`, timestamp: ago(days),
+      properties: { $groups: { company: `firm${n >> 1}` }, ...properties } });
+    add('$pageview', began + 40, { $pathname: '/', $referring_domain: n < 100 ? 't.co' : 'www.google.com' });
+    add('$pageview', began + 0.01, { $pathname: '/', $referring_domain: '$direct' });
+    add('trial', began, { variant });
+    add('checkout started', began - 0.5, { revenue: 1 });
+    if (n < 10 || (n >= 100 && n < 125)) add('paid', began - 15, { revenue: 50 });
+  }
+  return batch;
+}
+
+export function subscriptionTests() {
+  test('intervals and verdicts follow Wilson and the z-test', () => {
+    assert.deepEqual([[81, 263], [15, 148], [0, 20], [29, 29]].map(([converted, entered]) => intervalText({ converted, entered })),
+      ['25.5% to 36.6%', '6.2% to 16%', '0% to 16.1%', '88.3% to 100%']);
+    const verdict = (converted, comparisons = 1, entered = 1000) =>
+      compareRates({ converted, entered }, { converted: entered / 10, entered }, comparisons);
+    // z is 1.90, 1.97, -2.06, 2.43 and 2.75. The thresholds are 1.96, and 2.69 for seven comparisons.
+    assert.deepEqual([verdict(127), verdict(128), verdict(74), verdict(135, 7), verdict(140, 7), verdict(5, 1, 10)],
+      ['unclear', 'better', 'worse', 'unclear', 'better', 'few']);
+  });
+
+  test('a funnel shows the open apart, and says whether variants differ', async () => {
+    await post('/batch', { api_key: await server.project('saas'), batch: trials() });
+    await server.cli('wait');
+    await open(FUNNEL);
+    await see('within the window of 14 days');
+    await choose('Within', '60 days');
+    await see('17.2% converted: 35 of 203 persons');
+    await choose('Within', '30 days');
+    await click('165 dropped off (81.3%)');
+    await see('of 165 persons', dialog);
+    await click('Close');
+    await click('3 still open (1.5%)');
+    await shows(dialog.getByRole('link'), ['user200', 'user201', 'user202']);
+    await click('Close');
+
+    await choose('Break down by', 'variant');
+    await shows(page.locator('.verdicts p'), ['“short” converts better than “control”. That is unlikely to be chance.']);
+    await see('95% interval: 17.5% to 34.3%');
+    await audit('funnel-variants');
+    // Only millions of events are sampled. A fifth of these persons is too few to tell.
+    await page.route(/funnel$/, async (route) =>
+      route.fulfill({ json: { ...await (await route.fetch()).json(), sample_share: 0.2 } }));
+    await click('Refresh');
+    await see('Too little data to compare with “control”: “short”.');
+    await see('95% interval: 11.2% to 46.9%');
+  });
+
+  test('conversion by week is a line with every week, also once it is saved', async () => {
+    await open(`${FUNNEL}&window=2592000&limit=2`);
+    await choose('Break down by', 'Week');
+    await shows(rows.locator('td:nth-child(2)'), [...Array(5).fill('17.5%'), '0%']);
+    await shows(rows.locator('td:nth-child(6)'), [...Array(5).fill('0'), '3']);
+    assert.equal(await page.getByText('Showing the').count(), 0);
+    await audit('funnel-weeks');
+    assert.match((await downloaded('Download funnel by week CSV')).trim(), /,3$/);
+    await rows.first().getByRole('button', { name: '7', exact: true }).click();
+    await see('7 persons', dialog);
+    await click('Close');
+
+    await choose('Count by', 'Account: company');
+    await see('Accounts', page.locator('thead'));
+    await click('Save');
+    await dialog.getByLabel('Name', { exact: true }).fill('Trials');
+    await click('Save report');
+    await see('Report saved');
+    await follow('Saved');
+    await see('Accounts', page.locator('article thead'));
+    await follow('Trials');
+    await choose('Break down by', 'Nothing');
+    await see('17.6% converted: 18 of 102 accounts');
+    assert.equal(await page.locator('button.persons').count(), 0);
+    await audit('funnel-accounts');
+  });
+
+  test('revenue is credited to the first visit, and trends and cohorts count accounts', async () => {
+    await open('projects/saas/trends?days=90');
+    await follow('Revenue by source');
+    await shows(page.locator('.totals td:nth-child(-n + 3)'), ['Search', '1,250', '25', 'Social', '500', '10']);
+    await choose('Count by', 'Account: company');
+    await shows(page.locator('.totals th'), ['Channel of the first visit', 'Sum', 'Accounts', 'Events', 'Mean']);
+    await shows(page.locator('.totals td:nth-child(3)'), ['13', '5']);
+    assert.equal(await page.locator('button.persons, .selectable').count(), 0);
+    await audit('revenue-accounts');
+    await choose('Break down by', 'Group: company');
+    await see('firm50', page.locator('.totals'));
+    await open('projects/saas/retention?event=trial&days=90&accounts=$groups.company');
+    await see('All accounts');
+    await choose('Period', 'Last week');
+    await click('Previous period');
+    const sunday = new Date(new URLSearchParams(page.url().split('?')[1]).get('to'));
+    assert.ok(sunday.getUTCDay() === 0 && Date.now() - sunday > 7 * 864e5 && Date.now() - sunday < 16 * 864e5);
+  });
+
+  test('web vitals are rated at their 75th percentile', async () => {
+    const pages = { '/': [900, 1000, 1100, 2500, 9000], '/pricing': [2000, 2400, 2400, 2900], '/docs': [100, 4000, 4002] };
+    const batch = Object.entries(pages).flatMap(([$pathname, times]) => times.map((time) => ({
+      event: '$web_vitals', distinct_id: 'ann', properties: { $pathname, $web_vitals_LCP_value: time, $web_vitals_CLS_value: 0.11 } })));
+    await post('/batch', { api_key: await server.project('slow'), batch });
+    await server.cli('wait');
+    await open('projects/slow/trends?days=7');
+    await follow('Web vitals');
+    await shows(page.locator('.totals :is(.toolbar > *, td:nth-child(2))'),
+      ['/', 'Good', '2,500 ms', '/pricing', 'Needs improvement', '2,525 ms', '/docs', 'Poor', '4,001 ms']);
+    await audit('web-vitals');
+    await choose('Of property', '$web_vitals_CLS_value');
+    await shows(page.locator('.totals .badge'), Array(3).fill('Needs improvement'));
+  });
+}
