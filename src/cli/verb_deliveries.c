@@ -42,7 +42,8 @@ static void end_line(struct slice item)
     output_put(SLICE("\n"));
 }
 
-/* Prints a line for each file of a merged package that --name found. Returns whether there is one. */
+/* Prints a line for each file of a merged package that --name found. Returns whether there is
+ * one. */
 static bool print_found_members(struct slice item)
 {
     struct slice package = api_text(item, "package");

@@ -1,4 +1,5 @@
-/* The files in flight are a ring. Each place has its own connection, and a thread while it sends. */
+/* The files in flight are a ring. Each place has its own connection, and a thread while it
+ * sends. */
 #include "client/put_ahead.h"
 
 #include <stdlib.h>

@@ -2,8 +2,8 @@
  * (spec/artifacts.md sections 4, 5 and 13), and keeps a session file meanwhile, so that a later
  * process can go on.
  *
- * One thread for each upload; everything blocks, and looks at interrupt.h often. Memory is bounded whatever the
- * file's size. Nothing here needs a token, and none is sent. */
+ * One thread for each upload; everything blocks, and looks at interrupt.h often. Memory is bounded
+ * whatever the file's size. Nothing here needs a token, and none is sent. */
 #ifndef CLIENT_TUS_CLIENT_H
 #define CLIENT_TUS_CLIENT_H
 

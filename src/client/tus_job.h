@@ -58,8 +58,8 @@ void tus_job_free(struct tus_job *j);
 /* Sends the file and prints its receipt; goes on with an upload of the same file, project and name
  * that was begun before. False: the reason is on standard error. */
 bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const char *filename);
-/* The same in two steps. The first prints nothing and does not change *j, so any thread may call it,
- * with a client that does not retry. Pass *out to one of the next two. */
+/* The same in two steps. The first prints nothing and does not change *j, so any thread may call
+ * it, with a client that does not retry. Pass *out to one of the next two. */
 void tus_job_attempt(const struct tus_job *j, struct client *c, const char *file,
                      const char *filename, struct tus_attempt *out);
 bool tus_job_finish(struct tus_job *j, struct client *c, const char *file, struct tus_attempt *a);

@@ -218,9 +218,7 @@ static const struct field create_instance_input[] = {
     SOURCES_FIELD,
     {0}};
 
-static const struct field create_output[] = {
-    KEY_FIELDS,
-    {0}};
+static const struct field create_output[] = {KEY_FIELDS, {0}};
 
 static const struct field revoke_input[] = {PATH_FIELD(ID, "key_id", "The key's id", .min = 1),
                                             {0}};

@@ -21,13 +21,14 @@
 #include "os/os.h"
 #include "store/paused.h"
 
-#define SCAN_EVERY_MS          UINT64_C(3600000)
-#define SCAN_UNWATCHED_MS      UINT64_C(5000)
-#define SCAN_SHARE             10u /* of millions of receipts: most of the time is for delivering them */
+#define SCAN_EVERY_MS     UINT64_C(3600000)
+#define SCAN_UNWATCHED_MS UINT64_C(5000)
+#define SCAN_SHARE        10u /* of millions of receipts: most of the time is for delivering them */
+#define WAIT_MS_MAX       INT64_C(30000) /* clocks may be set: due times are looked at again */
+#define WATCH_MS          INT64_C(1000)  /* while something is running */
+#define PAUSED_MS         500            /* between two looks at DATA/paused */
+
 #define SETTINGS_CONNECTION_MS 500
-#define WAIT_MS_MAX            INT64_C(30000) /* clocks may be set: due times are looked at again */
-#define WATCH_MS               INT64_C(1000)  /* while something is running */
-#define PAUSED_MS              500            /* between two looks at DATA/paused */
 
 /* Kinds of due work. */
 static const struct deliver_step *step_of(enum delivery_task task)

@@ -167,7 +167,8 @@ struct artifact_sinks {
     ((struct artifact_sinks){.data = (directory), .lock = PTHREAD_MUTEX_INITIALIZER})
 int artifact_sinks_read(struct artifact_sinks *from, struct slice project,
                         struct artifact_sink *out, struct err *e) MUST_CHECK;
-/* Closes a connection that is at least this old. The server may replace the file, or need it alone. Returns whether one stays open. */
+/* Closes a connection that is at least this old. The server may replace the file, or need it alone.
+ * Returns whether one stays open. */
 bool artifact_sinks_close(struct artifact_sinks *from, uint64_t age_ms);
 /* Sets that ERR_NOT_FOUND. Stored, its text marks the packages that wait for the project. */
 int artifact_sink_missing(struct slice project, struct err *e);

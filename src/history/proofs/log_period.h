@@ -5,7 +5,8 @@
 
 #include "history/proofs/log_proof.h"
 
-/* Set the bounds and zero the rest. They are spelled as observed_at is, so text compares as time. */
+/* Set the bounds and zero the rest. They are spelled as observed_at is, so text compares as
+ * time. */
 struct log_period {
     char since[TIMEFMT_MS_LEN + 1], until[TIMEFMT_MS_LEN + 1]; /* until is excluded */
     uint64_t events, absent_payloads;                          /* without the neighbours */
