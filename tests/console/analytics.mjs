@@ -1,7 +1,7 @@
 // The pages about a project's own data. Every expected number follows from the few events below.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MARKUP, audit, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, signIn, until } from './fixture.mjs';
+import { MARKUP, audit, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, until } from './fixture.mjs';
 
 export const WEEK = 'from=2025-03-24&to=2025-03-30'; // Berlin changes to summer time on its last day
 
