@@ -15,11 +15,13 @@
 
 #define PAGE_BYTES_MAX (8u << 20) /* of a JSON document; NDJSON has no need of one */
 #define LOOK_BYTES     (4u << 20) /* searched without a match before something is sent */
+#define SHORT_BYTES \
+    (16u << 10) /* an answer below this is made at once, by the worker that opens it */
 
 struct replay {
     struct history *h;
     struct history_params params;
-    bool ndjson, cursor_unknown;
+    bool ndjson, cursor_unknown, wants_body;
 
     struct journal_reader *reader;
     struct journal_frontier snapshot;
@@ -216,7 +218,8 @@ static void replay_close(void *ctx)
 }
 
 /* Does the first slice of the work while a failure can still become the response's status. JSON has
- * no error record, so a page that may reach a cut is read ahead. */
+ * no error record, so a page that may reach a cut is read ahead. So is the start of any other,
+ * because a short answer would otherwise spend most of its time in passing between threads. */
 static int read_ahead(struct replay *rp)
 {
     int cut = journal_reader_check_end(rp->reader, &rp->e);
@@ -225,7 +228,8 @@ static int read_ahead(struct replay *rp)
     if (rp->params.last != 0) {
         r = cut != 0 ? cut : seek_last(rp);
     }
-    while (r == 0 && cut != 0 && !rp->ndjson && !rp->ended) {
+    while (r == 0 && !rp->ended &&
+           ((cut != 0 && !rp->ndjson) || (rp->wants_body && rp->out.len < SHORT_BYTES))) {
         r = step(rp, &(struct buf){0});
     }
     return r == ERR_NOT_READY ? 0 : r;
@@ -258,8 +262,13 @@ static void open_done(void *ctx, struct http_request *req)
         uuid_text(id, &rp->snapshot.last_id);
         http_add_header(req, "Tallyman-Snapshot-Through", slice_of(id, UUID_TEXT_LEN));
     }
-    http_answer_stream(req, 200, rp->ndjson ? "application/x-ndjson" : "application/json", &source,
-                       rp);
+    const char *type = rp->ndjson ? "application/x-ndjson" : "application/json";
+    if (rp->ended && rp->out.len < SHORT_BYTES && !rp->out.failed) {
+        http_answer(req, 200, type, buf_slice(&rp->out));
+        replay_close(rp);
+    } else {
+        http_answer_stream(req, 200, type, &source, rp);
+    }
 }
 
 static void replay_refuse(void *ctx, struct http_request *req)
@@ -279,6 +288,7 @@ static bool start(struct history *h, struct http_request *req, const struct hist
     rp->h = h;
     rp->params = *params;
     rp->ndjson = history_accepts(req, SLICE("application/x-ndjson"));
+    rp->wants_body = http_method(req) != HTTP_HEAD;
     history_start_read(h, &(struct read){req, open_work, open_done, replay_refuse, rp});
     return true;
 }
