@@ -77,7 +77,7 @@ static void check_files(struct run *run, const struct args *args)
     struct import_files *files = &run->files;
     struct import_messages *messages = &run->totals.messages;
 
-    if (!only_warns(run) || run->options.id != NULL) {
+    if (!only_warns(run) || run->options.id != NULL || import_options_shift(&run->options)) {
         import_paths_check(files, args->operand, args->operand_count, !only_warns(run));
     }
     if (files->stopped) {
@@ -143,7 +143,7 @@ static int import_files(struct run *run, const struct args *args)
     bool finished = !files->stopped && !doubted && (run->dry_run || import_finish(files->import));
     bool complete = finished && files->unreadable == 0;
     import_warnings_end(&run->warnings);
-    if (files->lacks_column) {
+    if (files->is_misused) {
         return EXIT_USAGE;
     }
     import_messages_end(&run->totals.messages);

@@ -16,10 +16,11 @@
 #define IMPORT_NAME(symbol, name, copy)   {name, sizeof(name) - 1},
 #define IMPORT_COPY(symbol, name, copy)   copy,
 
-/* Whether --timezone applies to a time. */
+/* Whether --timezone applies to a time. One zone never serves two of these (clocks.h). */
 enum import_clock {
     IMPORT_CLOCK_FIXED,       /* no: the text or the format states the zone */
     IMPORT_CLOCK_UMAMI,       /* yes, with a warning, because Umami Cloud exports UTC */
+    IMPORT_CLOCK_MIXPANEL,    /* yes, because older projects export local times */
     IMPORT_CLOCK_USUALLY_UTC, /* yes */
     IMPORT_CLOCK_UNKNOWN,     /* yes, and without it the zone would be a guess */
 };

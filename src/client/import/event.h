@@ -33,6 +33,11 @@ struct import_event {
 
 /* Sets before_us and zone. Fails with ERR_USAGE. Call it before any thread starts. */
 int import_options_prepare(struct import_options *o, struct err *e) MUST_CHECK;
+/* Whether --timezone names a zone that may change a time. */
+static inline bool import_options_shift(const struct import_options *o)
+{
+    return o->timezone != NULL && strcmp(o->timezone, "UTC") != 0;
+}
 
 /* Reads line->text, or `record` if that is empty. `record` is the file's JSON, and empty for CSV.
  * These two return NULL, or why the line is invalid. */

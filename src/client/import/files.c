@@ -23,6 +23,7 @@ struct file {
     struct import_files *run;
     const char *name;
     struct buf start; /* the text that is held until the format is known */
+    bool is_pipe;     /* or standard input */
     bool detected;
     bool cr_lines; /* lines end in a carriage return alone */
     struct import_split split;
@@ -50,7 +51,8 @@ void import_files_report(struct import_files *run, const struct err *e)
 static bool wants_more(const struct file *f)
 {
     return f->problem == NULL && f->split.format != IMPORT_MANIFEST && !f->run->stopped &&
-           !(f->run->is_check && !f->run->inspects && f->has_id_column);
+           !(f->run->is_check && !f->run->inspects && f->has_id_column &&
+             !import_options_shift(f->run->options));
 }
 
 static bool check_memory(struct file *f)
@@ -79,6 +81,18 @@ static void number_copy(struct file *f, struct import_event *event)
     event->copy = first.repeats;
 }
 
+/* The first pass reads on, to name every kind of file. Only a pipe can raise a conflict later. */
+static void check_clock(struct file *f, const struct import_event *event)
+{
+    struct import_files *run = f->run;
+
+    import_clocks_add(&run->clocks, f->name, event->clock, event->time_us != event->written_us);
+    if (!run->is_check && import_clocks_conflict(&run->clocks)) {
+        import_clocks_report(&run->clocks);
+        run->stopped = true;
+    }
+}
+
 /* A pipe is inspected while it is imported, so no batch leaves before it has passed the checks. */
 static void send_line(struct file *f, struct slice text)
 {
@@ -101,7 +115,10 @@ static const char *add_line(struct file *f, struct slice record, struct err *e)
 
     f->has_events |= event.found;
     f->has_id_column |= event.id.len > 0;
-    if (invalid != NULL || (run->is_check && !run->inspects)) {
+    if (event.found && import_options_shift(run->options)) {
+        check_clock(f, &event);
+    }
+    if (invalid != NULL || run->stopped || (run->is_check && !run->inspects)) {
         return invalid;
     }
     if (event.found && run->options->before != NULL && event.time_us >= run->options->before_us) {
@@ -163,7 +180,7 @@ static void check_id_column(struct file *f)
     if (run->options->id != NULL && f->has_events && !f->has_id_column && !run->stopped) {
         output_error(IMPORT_VERB, "--id: %s has no %s \"%s\"", f->name,
                      f->csv != NULL ? "column" : "field or property", run->options->id);
-        run->lacks_column = true;
+        run->is_misused = true;
         run->stopped = true;
     }
 }
@@ -307,6 +324,10 @@ static int read_text(struct file *f, struct text_file *text, uint64_t size, stru
         progress_update(&f->progress, text_file_offset(text));
     }
     progress_end();
+    if (r == 0 && f->start.len == 0 && f->is_pipe) { /* as when its writer has failed */
+        return err_set(e, ERR_REFUSED, "%.200s is empty; check the command that writes it",
+                       f->name);
+    }
     if (r == 0 && f->start.len == 0 && !f->run->is_check) {
         output_error(IMPORT_VERB, "warning: %s is empty", f->name);
     }
@@ -395,7 +416,7 @@ void import_files_read(struct import_files *run, int fd, const char *name)
 {
     struct text_file *text = NULL;
     struct err e = {0};
-    struct os_stat st;
+    struct os_stat st = {0};
     struct file f;
     char magic[4] = {0};
     uint64_t size = os_fstat(fd, &st) == 0 && S_ISREG(st.mode) ? st.size : 0;
@@ -404,6 +425,7 @@ void import_files_read(struct import_files *run, int fd, const char *name)
         (void)os_pread_full(fd, magic, sizeof magic, 0); /* read_text reports a failure */
     }
     start_file(&f, run, name);
+    f.is_pipe = fd == 0 || S_ISFIFO(st.mode);
     if (memcmp(magic, "PK\3\4", sizeof magic) == 0 || memcmp(magic, "PK\5\6", sizeof magic) == 0) {
         if (import_zip_read(fd, name, read_member, run, &e) != 0) {
             import_files_report(run, &e);

@@ -3,6 +3,7 @@
 #ifndef CLIENT_IMPORT_FILES_H
 #define CLIENT_IMPORT_FILES_H
 
+#include "client/import/clocks.h"
 #include "client/import/effects.h"
 #include "client/import/import.h"
 #include "client/import/parquet.h"
@@ -18,14 +19,15 @@ struct import_files {
     struct import_warnings *warnings;
     struct import_effects *effects;
     struct import_parquet *parquet;
+    struct import_clocks clocks;
     uint64_t files, manifests, unreadable;
     uint64_t left_out;     /* rows that belong to an export, but cannot be imported */
     uint64_t after_cutoff; /* events that --before leaves out */
     uint64_t logged_ns;
-    bool is_check;     /* the pass before the import: it sends nothing, and reports no failure */
-    bool inspects;     /* the current input goes through `warnings` and `effects` */
-    bool lacks_column; /* a file has no column for --id */
-    bool stopped;      /* the import cannot continue */
+    bool is_check;   /* the pass before the import: it sends nothing, and reports no failure */
+    bool inspects;   /* the current input goes through `warnings` and `effects` */
+    bool is_misused; /* --id or --timezone does not fit the inputs */
+    bool stopped;    /* the import cannot continue */
 };
 
 /* Reads a file or a ZIP archive. */

@@ -150,7 +150,7 @@ static bool read_times(const struct slice *p, struct import_call *call, struct i
     if (!import_time(p[TIME], &call->time_us, &local)) {
         return false;
     }
-    out->clock = local || !text_has(p[TIME], ":") ? IMPORT_CLOCK_USUALLY_UTC : IMPORT_CLOCK_FIXED;
+    out->clock = local || !text_has(p[TIME], ":") ? IMPORT_CLOCK_MIXPANEL : IMPORT_CLOCK_FIXED;
     return true;
 }
 

@@ -146,9 +146,18 @@ void import_paths_check(struct import_files *run, const char *const *paths, size
             /* Alone it is safe, because no row without an ID is sent. */
             output_error(IMPORT_VERB,
                          "with --id, a pipe must be the only input; import it separately");
-            check.stopped = check.lacks_column = true;
+            check.stopped = check.is_misused = true;
+        } else if (count > 1) { /* its times may be what the zone is for */
+            import_clocks_add(&check.clocks,
+                              strcmp(paths[i], "-") == 0 ? "standard input" : paths[i],
+                              IMPORT_CLOCK_UNKNOWN, false);
         }
     }
+    if (import_clocks_conflict(&check.clocks)) {
+        import_clocks_report(&check.clocks);
+        check.stopped = check.is_misused = true;
+    }
+    run->clocks = check.clocks;
     run->stopped = check.stopped;
-    run->lacks_column = check.lacks_column;
+    run->is_misused = check.is_misused;
 }

@@ -8,9 +8,9 @@
 void import_paths_read(struct import_files *run, const char *path);
 /* True for an input that can be read only once. */
 bool import_paths_is_pipe(const char *path);
-/* The pass before the import. It reads all inputs but pipes: whole if `inspects`, else up to the
- * column that --id names. It sets run->stopped and run->lacks_column if the import must not
- * begin. */
+/* The pass before the import. It reads all inputs but pipes: whole if `inspects` or a zone may
+ * shift times, else up to the column that --id names. It sets run->stopped and run->is_misused if
+ * the import must not begin. */
 void import_paths_check(struct import_files *run, const char *const *paths, size_t count,
                         bool inspects);
 

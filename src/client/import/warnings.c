@@ -18,6 +18,9 @@
 #define OFFSET_S_MAX    (INT64_C(26) * HOUR_S) /* between two zones */
 #define DELAY_S_MAX     120                    /* from an event to its processing, as a rule */
 #define SHIFT_ROWS_STEP 100
+#define WRONG_ZONE                                                                                 \
+    "--timezone looks wrong: %s; import this file with its Mixpanel project's zone, or with none " \
+    "if that exports UTC"
 
 __attribute__((format(printf, 2, 3))) static void warn(struct import_warnings *w, const char *fmt,
                                                        ...)
@@ -102,10 +105,13 @@ static void check_repeat(struct import_warnings *w, const struct import_event *e
         (void)snprintf(of_file, sizeof of_file, " of \"%.*s\"", (int)name.len, name.ptr);
     }
     if (!has_id) {
-        import_messages_doubt(w->messages, f->name, f->line,
-                              "this row equals line %" PRId64 "%s and has no ID, so only one is "
-                              "kept; if they are separate events, pass a unique column as --id",
-                              first.line, of_file);
+        import_messages_doubt(
+            w->messages, f->name, f->line,
+            "this row equals line %" PRId64 "%s and has no ID, so only one is "
+            "kept; if they are separate events, add a column that differs between "
+            "them, such as a row number, and pass it as --id. With the same value there, they "
+            "count as one event",
+            first.line, of_file);
         return;
     }
     bool is_option = w->options->id != NULL;
@@ -161,11 +167,10 @@ static void report_shift(struct import_warnings *w)
             w->messages, f->name, f->line,
             "the times look local: %s; pass the Mixpanel project's time zone as --timezone ZONE",
             evidence);
-    } else {
-        warn(w,
-             "--timezone looks wrong: %s; use the Mixpanel project's zone, or none if it "
-             "exports UTC",
-             evidence);
+    } else if (import_options_shift(w->options)) {
+        import_messages_doubt(w->messages, f->name, f->line, WRONG_ZONE, evidence);
+    } else { /* the user has confirmed UTC */
+        warn(w, WRONG_ZONE, evidence);
     }
 }
 

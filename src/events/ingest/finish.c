@@ -139,11 +139,7 @@ static int put_events(struct capture_batch *b, struct store *s, struct err *e)
                 b->deferred_through = person_cache_is_spent(&persons) ? change.event_id : 0;
                 r = person_rules_capture(s, &persons, change, e);
             }
-        } else if (ev->outcome == CAPTURE_ERASED) {
-            const struct person_event left_out = {
-                .project = b->project->name, .ev = &ev->ev, .historical = true, .erased = true};
-            r = person_rules_capture(s, &persons, left_out, e);
-        } else {
+        } else if (ev->outcome != CAPTURE_ERASED) {
             r = put_rejected(b, s, ev, e);
         }
     }

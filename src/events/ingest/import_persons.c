@@ -3,7 +3,6 @@
  * are not stored as events. A line that changes nothing counts as a duplicate, or as erased. */
 #include "events/ingest/posthog_fields.h"
 #include "events/persons/person_rules.h"
-#include "store/mutations/suppression.h"
 #include "json/read.h"
 
 #define PERSON_MEMBERS(X)             \
@@ -151,15 +150,26 @@ const char *import_read_person(struct capture_batch *b, struct slice object, boo
 /* ---- the job ---- */
 
 /* The time of creation counts, because a later export still holds the values from before. */
-int import_mark_erased_persons(struct capture_batch *b, const struct erased_ids *erased,
-                               struct err *e)
+int import_screen_person_ids(struct capture_batch *b, struct import_screen *screen, struct err *e)
+{
+    int r = 0;
+
+    for (struct import_person *p = b->persons.list; r == 0 && p != NULL; p = p->next) {
+        for (size_t i = 0; r == 0 && !p->person.deleted && i < p->id_count; i++) {
+            r = import_screen_id(screen, p->id[i], p->person.id, p->created_us, &p->erased, e);
+        }
+    }
+    return r;
+}
+
+int import_mark_erased_persons(struct capture_batch *b, struct import_screen *screen, struct err *e)
 {
     int r = 0;
 
     b->persons.erased = 0;
     for (struct import_person *p = b->persons.list; r == 0 && p != NULL; p = p->next) {
-        for (size_t i = 0; r == 0 && !p->person.deleted && i < p->id_count; i++) {
-            r = erased_ids_cover(erased, p->id[i], p->created_us, &p->erased, e);
+        if (!p->person.deleted) {
+            r = import_screen_person(screen, p->person.id, p->created_us, &p->erased, e);
         }
         b->persons.erased += p->erased;
     }
@@ -171,17 +181,16 @@ static int apply_line(struct capture_batch *b, struct store *s, const struct imp
 {
     struct queue_event ev = {
         .project = b->project->id, .received_ms = b->received_ms, .timestamp_us = p->created_us};
-    const struct person_event event = {
-        .project = b->project->name, .ev = &ev, .historical = true, .erased = p->erased};
+    const struct person_event event = {.project = b->project->name, .ev = &ev, .historical = true};
     struct person_cache cache = {0};
     bool changed = false;
     int r = 0;
 
-    for (size_t i = 0; r == 0 && i < p->id_count; i++) {
+    for (size_t i = 0; r == 0 && !p->erased && i < p->id_count; i++) {
         ev.distinct_id = p->id[i];
         r = person_rules_import(s, &cache, &event, &p->person, &changed, e);
     }
-    b->persons.changed += changed && !p->erased;
+    b->persons.changed += changed;
     budget->work += cache.work;
     return person_cache_finish(&cache, s, r, e);
 }

@@ -159,11 +159,21 @@ const char *segment_read_exported(struct capture_batch *b, struct queue_event *q
 const char *import_read_person(struct capture_batch *b, struct slice object, bool *memory);
 /* Inside the job. Fails with ERR_BODY_TOO_LARGE if the lines cause too much work. */
 int import_apply_persons(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
-struct erased_ids;
-int import_mark_erased_persons(struct capture_batch *b, const struct erased_ids *erased,
+struct import_screen;
+/* Calls import_screen_id with each id of each person. */
+int import_screen_person_ids(struct capture_batch *b, struct import_screen *screen,
+                             struct err *e) MUST_CHECK;
+/* Follows that, and marks the persons that an erasure covers. */
+int import_mark_erased_persons(struct capture_batch *b, struct import_screen *screen,
                                struct err *e) MUST_CHECK;
 /* import_screen.c, inside the job: marks the events and persons that an erasure covers. */
 int import_mark_erased(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
+/* These set *erased if an erasure covers the id, or the exported person, at this time. `person` is
+ * the id's exported_person.id, or empty. */
+int import_screen_id(struct import_screen *screen, struct slice id, struct slice person,
+                     int64_t time_us, bool *erased, struct err *e) MUST_CHECK;
+int import_screen_person(struct import_screen *screen, struct slice person, int64_t time_us,
+                         bool *erased, struct err *e) MUST_CHECK;
 /* A dry run's replacement for storing: sets receipt.repeat of the events that are not new. */
 int import_find_duplicates(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
 bool native_is_type(struct slice type);

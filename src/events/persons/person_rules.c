@@ -278,11 +278,11 @@ static int apply_effect(struct store *s, const struct person_event *event, struc
         l->other_id.hash = person_id_hash(slice_cstr(event->project), l->other_id.text);
     }
     if (l->id.text.len > PERSON_ID_BYTES_MAX) {
-        return event->erased ? 0 : refuse(s, event, f, REFUSAL_ID_TOO_LONG, e);
+        return refuse(s, event, f, REFUSAL_ID_TOO_LONG, e);
     }
     int r = person_link_find(s, l, e);
     /* A deletion that overtook the event would have removed its effect too. */
-    if (r != 0 || event->erased ||
+    if (r != 0 ||
         (deferred && (l->id.deleted_us > received_us || l->other_id.deleted_us > received_us)) ||
         (event->historical && was_deleted(&l->id, l->change.time_us))) {
         return r;
@@ -446,7 +446,66 @@ static int apply_stated(struct store *s, struct person_cache *cache,
     return r;
 }
 
+int person_rules_disown(struct store *s, int64_t project, const char *project_name,
+                        const struct uuid *origin, const struct person_id *erased, struct err *e)
+{
+    struct person_cache cache = {0};
+    struct person_link l = {.cache = &cache, .project = project};
+    struct buf text = {0};
+
+    if (is_placeholder(erased->text)) {
+        return 0;
+    }
+    int r = person_origin_find(s, project, origin, &l.id, &text, e);
+    if (r == 0 && l.id.person != 0) {
+        l.id.hash = person_id_hash(slice_cstr(project_name), l.id.text);
+        r = person_link_find(s, &l, e);
+    }
+    bool is_other_user = l.person != NULL && person_has_signed_in(l.person) &&
+                         l.id.claim.time_us == 0 && l.id.version < erased->version;
+    if (r == 0 && l.person != NULL && !is_other_user) {
+        /* Signing in takes a shared device out of the person that has claimed it. */
+        r = l.id.claim.time_us == 0 ? 0 : person_link_sign_in(s, &l, e);
+        if (r == 0 && !profile_has_live_value(&l.person->profile)) {
+            profile_free(&l.person->profile);
+            l.person->changed = true;
+        }
+    }
+    r = person_cache_finish(&cache, s, r, e);
+    buf_free(&text);
+    return r != 0 || is_other_user ? r : person_origin_set(s, project, origin, erased, e);
+}
+
 /* ---- events ---- */
+
+int person_rules_each_id(const struct person_event *event, const struct exported_person *stated,
+                         person_id_fn *fn, void *ctx, struct err *e)
+{
+    struct effect f = start_effect(NULL, event);
+    struct buf *memory = &f.other_text;
+    int r = fn(ctx, event->ev->distinct_id, PERSON_ID_OWN, e);
+
+    if (r == 0 && f.kind != IGNORED && event->properties.len != 0) {
+        bool renames = f.kind == ALIAS || f.kind == SEGMENT_ALIAS || f.kind == FORCED_MERGE;
+
+        (void)read_effect(&f, event->ev, event->properties);
+        r = fn(ctx, f.link.other_id.text, renames ? PERSON_ID_ALIAS : PERSON_ID_DEVICE, e);
+    }
+    if (r == 0 && !memory->failed) {
+        buf_clear(memory);
+        r = fn(ctx, id_from_json(stated->anonymous_id, memory), PERSON_ID_DEVICE, e);
+    }
+    struct slice value, list = stated->distinct_ids.len != 0 ? stated->distinct_ids : SLICE("[]");
+    struct json_iter it = json_iter_array(list);
+    for (int n = 0;
+         r == 0 && !memory->failed && n < LISTED_IDS_MAX && json_next_element(&it, &value); n++) {
+        buf_clear(memory);
+        r = fn(ctx, id_from_json(value, memory), PERSON_ID_LISTED, e);
+    }
+    r = memory->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a distinct id") : r;
+    buf_free(memory);
+    return r;
+}
 
 static int apply(struct store *s, struct person_cache *cache, const struct person_event *event,
                  bool deferred, struct err *e)
@@ -509,14 +568,14 @@ int person_rules_capture(struct store *s, struct person_cache *cache, struct per
 {
     if (event.historical && exported_person_may_be_in(event.ev->text)) {
         event.exported = event.ev->text;
-    } else if (event.properties.len == 0 || event.erased) {
+    } else if (event.properties.len == 0) {
         return 0;
     }
     if (event.properties.len == 0) {
         event.properties = SLICE("{}");
     }
-    return person_cache_is_spent(cache) && !event.erased ? person_backlog_add(s, &event, e)
-                                                         : apply(s, cache, &event, false, e);
+    return person_cache_is_spent(cache) ? person_backlog_add(s, &event, e)
+                                        : apply(s, cache, &event, false, e);
 }
 
 struct catching_up {

@@ -35,5 +35,23 @@ int person_rules_apply(struct store *s, struct person_cache *cache,
 int person_rules_import(struct store *s, struct person_cache *cache,
                         const struct person_event *event, const struct exported_person *person,
                         bool *changed, struct err *e) MUST_CHECK;
+/* Makes an erased id stand for an exported person (person_origins.h), so that no past data gives
+ * that person a profile. Empties the one that it has got so far, unless it has a live value. It
+ * does nothing if that person is a user from before erased->version, who only shared the device. */
+int person_rules_disown(struct store *s, int64_t project, const char *project_name,
+                        const struct uuid *origin, const struct person_id *erased,
+                        struct err *e) MUST_CHECK;
+
+enum person_id_role {
+    PERSON_ID_OWN,    /* the distinct id */
+    PERSON_ID_ALIAS,  /* the event only says that this is the same user */
+    PERSON_ID_DEVICE, /* it may be shared */
+    PERSON_ID_LISTED  /* an id of the person that the event states */
+};
+typedef int person_id_fn(void *ctx, struct slice id, enum person_id_role role, struct err *e);
+/* Calls fn with each id that the rules could add to a person, some of them empty. `stated` is
+ * zeroed if the event states no person. */
+int person_rules_each_id(const struct person_event *event, const struct exported_person *stated,
+                         person_id_fn *fn, void *ctx, struct err *e) MUST_CHECK;
 
 #endif

@@ -2,7 +2,6 @@
 #include "store/mutations/suppression.h"
 
 #include "os/os.h"
-#include "store/persons/persons.h"
 
 int suppression_add_id(struct sqlite3 *db, int64_t project, const struct uuid *hash, bool physical,
                        struct err *e)
@@ -53,36 +52,60 @@ int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
     return r != 0 ? r : found;
 }
 
+#define FIND_ERASURE(hash)                                                       \
+    "SELECT until_ms FROM suppressions WHERE project_name = ?1 AND hash = " hash \
+    " AND created_ms = (SELECT created_ms FROM projects WHERE id = ?3)"          \
+    " AND kind >= " SUPPRESSED_ID " AND until_ms >= ?4"
+
 int erased_ids_open(struct erased_ids *out, struct sqlite3 *db, int64_t project,
                     const char *project_name, struct err *e)
 {
-    static const char find_sql[] =
-        "SELECT 1 FROM suppressions WHERE project_name = ?1 AND hash = ?2"
-        " AND created_ms = (SELECT created_ms FROM projects WHERE id = ?3)"
-        " AND kind >= " SUPPRESSED_ID " AND until_ms >= ?4";
+    static const char origin_sql[] =
+        FIND_ERASURE("(SELECT i.hash FROM person_origins o CROSS JOIN person_ids i"
+                     " WHERE o.project = ?3 AND o.origin = ?2 AND i.id = o.id)");
     int64_t any = 0;
     int r = sql_numbers(db, "SELECT 1 FROM suppressions WHERE project_name = ?1 LIMIT 1",
                         SQL_ARGS(SQL_TEXT(slice_cstr(project_name))), &any, e);
 
     *out = (struct erased_ids){.project = project, .project_name = project_name};
-    return r != 0 || any == 0 ? r : db_prepare(db, find_sql, &out->find, e);
+    if (r != 0 || any == 0) {
+        return r;
+    }
+    r = db_prepare(db, FIND_ERASURE("?2"), &out->find, e);
+    return r != 0 ? r : db_prepare(db, origin_sql, &out->find_origin, e);
 }
 
 void erased_ids_close(struct erased_ids *erased)
 {
     sqlite3_finalize(erased->find);
+    sqlite3_finalize(erased->find_origin);
 }
 
-int erased_ids_cover(const struct erased_ids *erased, struct slice distinct_id, int64_t time_us,
-                     bool *found, struct err *e)
+static int read_time(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
-    if (erased->find == NULL) {
-        return 0;
-    }
-    const struct slice name = slice_cstr(erased->project_name);
-    const struct uuid hash = person_id_hash(name, distinct_id);
-    return sql_each_prepared(erased->find,
-                             SQL_ARGS(SQL_TEXT(name), SQL_UUID(&hash), SQL_INT(erased->project),
-                                      SQL_INT(time_us / 1000)),
-                             note_found, found, e);
+    (void)e;
+    *(int64_t *)ctx = sqlite3_column_int64(row, 0);
+    return 0;
+}
+
+static int find_erasure(const struct erased_ids *erased, struct sqlite3_stmt *find,
+                        const struct uuid *key, int64_t time_us, int64_t *erased_ms, struct err *e)
+{
+    *erased_ms = 0;
+    return sql_each_prepared(find,
+                             SQL_ARGS(SQL_TEXT(slice_cstr(erased->project_name)), SQL_UUID(key),
+                                      SQL_INT(erased->project), SQL_INT(time_us / 1000)),
+                             read_time, erased_ms, e);
+}
+
+int erased_ids_find(const struct erased_ids *erased, const struct uuid *hash, int64_t time_us,
+                    int64_t *erased_ms, struct err *e)
+{
+    return find_erasure(erased, erased->find, hash, time_us, erased_ms, e);
+}
+
+int erased_ids_find_origin(const struct erased_ids *erased, const struct uuid *origin,
+                           int64_t time_us, int64_t *erased_ms, struct err *e)
+{
+    return find_erasure(erased, erased->find_origin, origin, time_us, erased_ms, e);
 }

@@ -86,7 +86,7 @@ int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
 /* Tells whether a project's erasures cover the past data of distinct ids. The erasures of a deleted
  * project with the same name do not count. */
 struct erased_ids {
-    struct sqlite3_stmt *find; /* NULL if the project has had no erasure */
+    struct sqlite3_stmt *find, *find_origin; /* NULL if the project has had no erasure */
     int64_t project;
     const char *project_name;
 };
@@ -95,8 +95,12 @@ struct erased_ids {
 int erased_ids_open(struct erased_ids *out, struct sqlite3 *db, int64_t project,
                     const char *project_name, struct err *e) MUST_CHECK;
 void erased_ids_close(struct erased_ids *erased);
-/* Sets *found if the ID was erased at time_us or later, and else leaves it unchanged. */
-int erased_ids_cover(const struct erased_ids *erased, struct slice distinct_id, int64_t time_us,
-                     bool *found, struct err *e) MUST_CHECK;
+/* Needs `find`. Sets *erased_ms to the time of the ID's erasure if that is time_us or later, and
+ * else to 0. */
+int erased_ids_find(const struct erased_ids *erased, const struct uuid *hash, int64_t time_us,
+                    int64_t *erased_ms, struct err *e) MUST_CHECK;
+/* The same for the ID that stands for an exported person (person_origins.h). */
+int erased_ids_find_origin(const struct erased_ids *erased, const struct uuid *origin,
+                           int64_t time_us, int64_t *erased_ms, struct err *e) MUST_CHECK;
 
 #endif

@@ -15,9 +15,6 @@ struct person_event {
     struct slice properties;      /* the column of that name */
     struct slice exported;        /* its text, if that may state a person (exported_person.h) */
     bool historical;
-    /* An import leaves it out. It changes no person, but ties the person_id that it states to the
-     * erased id, so that the export's other ids do not bring the profile back. */
-    bool erased;
 };
 
 /* Whether there were entries when the store opened. */

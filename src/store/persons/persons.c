@@ -481,6 +481,13 @@ int person_reset(struct store *s, struct person *p, struct err *e)
     return dissolve(s, p, NULL, NULL, true, e);
 }
 
+int person_note_erasure(struct store *s, int64_t project, struct person_id *id, int64_t erased_ms,
+                        struct err *e)
+{
+    id->deleted_us = person_live_time(erased_ms);
+    return save_id(s, project, id, e);
+}
+
 int person_adopt_deletion(struct store *s, int64_t project, const struct uuid *hash,
                           int64_t deleted_us, struct err *e)
 {

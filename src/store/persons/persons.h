@@ -84,6 +84,10 @@ int person_delete_id(struct store *s, struct person *p, const struct person_id *
                      struct err *e) MUST_CHECK;
 /* Dissolves the person, but lets old events build it again. */
 int person_reset(struct store *s, struct person *p, struct err *e) MUST_CHECK;
+/* Dates the deletion of an id that had no person when it was erased. A person that it has got since
+ * stays. */
+int person_note_erasure(struct store *s, int64_t project, struct person_id *id, int64_t erased_ms,
+                        struct err *e) MUST_CHECK;
 /* Repeats a deletion that ClickHouse has recorded, unless it is known here. */
 int person_adopt_deletion(struct store *s, int64_t project, const struct uuid *hash,
                           int64_t deleted_us, struct err *e) MUST_CHECK;

@@ -150,6 +150,48 @@ def test_an_export_needs_no_option_for_its_zone_or_its_repeats(client, load_file
     assert [row["timestamp"][:19].replace("T", " ") for row in client.view("events")] == [LOCAL]
 
 
+@pytest.mark.parametrize("name", ["PostHog", "PostHog CSV", "Segment", "Mixpanel", "Umami"])
+def test_a_zone_for_one_file_never_shifts_another_services_export(client, workdir, name):
+    plain, export = workdir / "plain.csv", workdir / "export"
+    plain.write_text(HEADER + orders(1, "2024-01-31 13:00:00"))
+    export.write_text(EXPORTS[name])
+    assert "--timezone ZONE" in run(client.server, client, plain, export, check=2)[1]
+    for args in [plain, export], [export, plain, "--yes"], [workdir / "export", "-"], [plain, export, "--dry-run"]:
+        messages = client.server.cli("import", client.name, *args, "--timezone", "Europe/Berlin",
+                                     input=plain.read_text(), check=2).stderr
+        assert "separate commands" in messages and f"{export}: " in messages and "without --timezone" in messages
+    totals, messages = run(client.server, client, plain, "-", "--timezone", "Europe/Berlin",
+                           input=EXPORTS[name], check=1)
+    assert totals == (0, 0, 0) and "separate commands" in messages
+    assert run(client.server, client, plain, "--timezone", "Europe/Berlin")[0] == (1, 0, 0)
+    assert run(client.server, client, export)[0] == (1, 1, 0)
+    assert run(client.server, client, plain, export, "--timezone", "UTC")[0] == (0, 3, 0)
+    client.settle()
+    assert [row["timestamp"][:19].replace("T", " ") for row in client.view("events")] == [LOCAL] * 2
+
+
+def test_the_zone_of_a_local_mixpanel_export_shifts_no_other_export(client, workdir):
+    utc = local_mixpanel(9)
+    utc["properties"]["time"] = NOON
+    (workdir / "local").write_text(lines([local_mixpanel(1)]))
+    for other, cause in (EXPORTS["PostHog"], "separate commands"), (lines([utc]), "--timezone looks wrong"):
+        (workdir / "other").write_text(other)
+        assert cause in client.server.cli("import", client.name, workdir / "local", workdir / "other",
+                                          "--timezone", "Asia/Seoul", check=2).stderr
+    assert run(client.server, client, workdir / "local", "--timezone", "Asia/Seoul")[0] == (1, 0, 0)
+
+
+def test_an_empty_pipe_fails_and_an_empty_file_does_not(client, load_file):
+    for path in "-", "/dev/stdin":
+        assert "is empty; check the command that writes it" in run(client.server, client, path, input="", check=1)[1]
+    assert load_file("")[0] == (0, 0, 0)
+
+
+def test_equal_rows_with_one_id_are_one_event_as_the_advice_says(load_file):
+    assert "add a column that differs between them" in load_file(HEADER + orders(1) * 2, check=2)[1]
+    assert load_file(HEADER + orders(1) * 2, "--id", "order_id")[0] == (1, 1, 0)
+
+
 def test_the_samples_of_all_services_need_no_option(client):
     names = ("amplitude.jsonl", "mixpanel.jsonl", "posthog.csv", "umami.csv")
     assert run(client.server, client, *JSON_SAMPLES, *(SAMPLES / name for name in names))[0][2] == 0

@@ -1,4 +1,5 @@
 """tallyman import leaves out what erased users did before their erasure."""
+import json
 import time
 import uuid
 
@@ -74,6 +75,72 @@ def test_an_export_gives_an_erased_user_no_profile(client):
               for user, person in (("ann", ann), ("bob", bob), ("tablet", bob))]
     assert load(client, lines([row]) + "".join(stated), erased=3)[0] == (1, 0, 0)
     assert senders(client) == ["tablet"] and client.profiles() == {}
+
+
+def past(name, user, **properties):
+    return line(name, distinct_id=user, properties=properties)
+
+
+def segment(kind, user, **fields):
+    return lines([{"type": kind, "userId": user, "timestamp": "2024-01-31T12:00:00Z", **fields}])
+
+
+@pytest.mark.parametrize("values", [{}, {"set": {"plan": "pro"}}], ids=["no person", "person"])
+def test_no_identity_field_brings_an_erased_id_back(client, values):
+    client.send(event("ann", **values))
+    erase(client, "ann")
+    aliases = (segment("alias", "ann2", previousId="ann") + segment("alias", "ann3", anonymousId="ann") +
+               past("$create_alias", "ann4", alias="ann") + past("$merge_dangerously", "ann5", alias="ann"))
+    devices = (segment("identify", "bob", anonymousId="ann", traits={"a": 1}) +
+               segment("page", "cy", anonymousId="ann") +
+               past("$identify", "di", **{"$anon_distinct_id": "ann", "$set": {"b": 2}}) +
+               line(distinct_id="ed", person={"distinct_ids": ["ed"], "anonymous_id": "ann"}) +
+               line(distinct_id="pc", person={"distinct_ids": ["pc", "ann"], "properties": {"email": "ann@a.example"}}))
+    assert load(client, aliases + devices, erased=4)[0] == (5, 0, 0)
+    assert senders(client) == ["bob", "cy", "di", "ed", "pc"]
+    expected = {"bob": {"a": 1}, "di": {"b": 2}, "ed": {}}
+    assert client.profiles() == expected
+    client.cli("rebuild", "--yes")
+    client.settle()
+    assert client.profiles() == expected
+
+
+@pytest.mark.parametrize("requests", ["ann,dev1", "dev1 ann", "dev1,ann"])
+def test_a_device_that_only_the_export_knows_gets_no_erased_profile(client, requests):
+    person, values = str(uuid.uuid4()), {"email": "ann@a.example"}
+    client.send(event("ann"))
+    erase(client, "ann")
+    for users in map(str.split, requests.split(",")):
+        load(client, "".join(line(distinct_id=user, person_id=person, person_properties=json.dumps(values),
+                                  properties={"$set": values, "n": 1}) for user in users), erased=users.count("ann"))
+    assert senders(client) == ["dev1"] and not any(client.profiles().values())
+    if requests != "dev1,ann":  # Otherwise it was stored before anything tied it to Ann.
+        stored, = client.view("events")
+        assert json.loads(stored["properties"]) == {"n": 1} and "a.example" not in json.dumps(stored)
+    client.cli("rebuild", "--yes")
+    client.settle()
+    assert not any(client.profiles().values())
+
+
+def test_a_user_who_shared_an_erased_device_keeps_events_and_profile(client):
+    stated = {"person_id": str(uuid.uuid4()), "person_properties": {"name": "Bob"}}
+    load(client, line(distinct_id="bob", **stated) + line(distinct_id="phone", **stated))
+    client.send(identify("ann", "pc"))
+    erase(client, "ann")
+    text = line(distinct_id="pc", **stated) + line("order", distinct_id="bob", **stated)
+    assert load(client, text, erased=1)[0] == (1, 0, 0)
+    assert senders(client) == ["bob", "bob", "phone"] and client.profiles() == {"bob phone": {"name": "Bob"}}
+
+
+def test_a_user_who_came_back_gets_no_earlier_values(client):
+    stated = {"person_id": str(uuid.uuid4()), "person_properties": {"email": "ann@a.example"}}
+    client.send(event("ann"))
+    erase(client, "ann")
+    client.send(event("ann", set={"plan": "new"}))
+    text = line(distinct_id="ann", **stated) + line(distinct_id="dev1", **stated)
+    assert load(client, text, erased=1)[0] == (1, 0, 0)
+    client.settle()
+    assert client.profiles() == {"ann": {"plan": "new"}}
 
 
 def test_only_the_projects_own_erasures_count(client):

@@ -132,7 +132,7 @@ def test_live_values_and_erasures_outlast_an_import(server):
     server.cli("event", "erase", client.name, "--person-id", client.find("bob")["person_id"],
                "--no-physical", "--yes", check=0)
     rows = [person_row(user, "bob", PAST + 99, name="Bob") for user in ("bob", "bob-2")]
-    assert load(client, rows, erased=1) == (0, 1, 0)
+    assert load(client, rows, erased=2) == (0, 0, 0)
     assert found(client, *USERS, "back", "bob-2") == {"ann pc": {"plan": "live", "ref": "blog"}, "back": {"a": 1}}
 
 
