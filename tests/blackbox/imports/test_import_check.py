@@ -9,7 +9,7 @@ import uuid
 
 import pytest
 
-from both_engines import serving
+from both_engines import engines, serving
 from capture_kit import rfc3339
 from conftest import free_port, tallyman
 from export_client import server_flags
@@ -24,15 +24,17 @@ LOCAL = "2024-01-31 12:00:00"
 ONE_UUID = "018d5f3a-0000-7000-8000-0000000000aa"
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with serving("embedded", *server_flags(tmp_path_factory.mktemp("key"))) as running:
+@pytest.fixture(scope="module", params=engines(pytest.mark.slow))
+def server(request, tmp_path_factory):
+    with serving(request.param, *server_flags(tmp_path_factory.mktemp("key"))) as running:
         yield running
 
 
 @pytest.fixture
 def client(server):
-    return Persons(server)
+    project = Persons(server)
+    server.allow_queries()
+    return project
 
 
 @pytest.fixture
