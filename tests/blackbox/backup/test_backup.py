@@ -121,6 +121,7 @@ def test_L53_a_backup_of_a_server_in_use_comes_back_whole_and_delivers_nothing_u
         assert restored.stop() == 0
         restored.start()
         shown = json.loads(restored.cli("sinks", "show", "--json", check=0).stdout)
+        assert shown.pop("table").startswith("tallyman.events_v2 at ")
         assert shown["paused"] and shown == status["sinks"]
         resumed = json.loads(restored.cli("sinks", "resume", "--json", check=0).stdout)
         assert resumed == {"paused": False}

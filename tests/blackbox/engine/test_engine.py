@@ -304,7 +304,7 @@ def test_tcp_wants_the_password(engine):
     basic = lambda u, p: {"Authorization": "Basic " + base64.b64encode(f"{u}:{p}".encode()).decode()}
     key = lambda u, p: {"X-ClickHouse-User": u, "X-ClickHouse-Key": p}
     assert engine.request("GET", "/ping", port=engine.port).status == 200
-    assert engine.request("GET", "/status", port=engine.port).status == 404
+    assert engine.request("GET", "/status", port=engine.port).status == 401
     for good in (basic(OWNER, PASSWORD), key(OWNER, PASSWORD)):
         assert engine.ask("SELECT 1", headers=good, port=engine.port).body == b"1\n"
         assert engine.ask("SELECT 1", headers=good, port=engine.port, project="p").status == 200

@@ -32,7 +32,9 @@ def check_stored_data(server):
     for path, expected in RELEASED["reads"].items():
         assert_contains(send(server, "GET", path).json, expected, path)
     for request, status in RELEASED["rights"]:
-        assert send(server, *request).status == status, request
+        # The server's status needs an instance key, and this release had only projects' keys.
+        expected = 403 if request[1] == "/api/v1/status" and status == 200 else status
+        assert send(server, *request).status == expected, request
     assert server.cli("head", "--public-key", check=0).stdout == (server.data.parent / "head.pem").read_text()
     assert [row["event"] for row in support.delivered_events(server)] == ["delivered posthog", "delivered segment"]
     assert server.metric("tallyman_queue_events") == 2

@@ -31,7 +31,7 @@ def interrupt_third_of_six(sender, fake, number=signal.SIGKILL, options=()):
 
 
 def assert_each_stored_once(sender, fake, files):
-    assert [bytes(upload.data) for upload in fake.accepted] == [file.read_bytes() for file in files]
+    assert sorted(bytes(upload.data) for upload in fake.accepted) == sorted(file.read_bytes() for file in files)
     assert sender.left() == []
 
 
@@ -198,7 +198,8 @@ def test_folder(sender, workdir):
         assert b"contains no files" in sender.put(fake, workdir / "sub" / "empty").stderr
         assert sender.put(fake, workdir, "--filename", "x").returncode == 2
     assert result.returncode == 0 and result.stderr.count(b": skipped: ") == 2
-    assert [upload.metadata["filename"].decode() for upload in fake.accepted] == names
+    uploads = [fake.uploads[receipt["object_id"]] for receipt in receipts(result)]
+    assert [upload.metadata["filename"].decode() for upload in uploads] == names
     assert_each_stored_once(sender, fake, files)
 
 
