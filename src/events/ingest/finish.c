@@ -68,14 +68,21 @@ static int identify(struct capture_batch *b, struct capture_event *ev, struct er
 }
 
 /* Anyone can send events with a public key, and a forced merge would let them take over, and then
- * erase, any user. Only stored events reach the person rules, so no rebuild repeats it. */
+ * erase, any user. The person that an exported event states is merged in the same way. Only stored
+ * events reach the person rules, so no rebuild repeats it. */
 static void check_forced_merge(struct capture_batch *b, struct capture_event *ev)
 {
-    if (b->public_key != 0 && ev->outcome == CAPTURE_STORED &&
-        slice_eq(ev->ev.event, SLICE("$merge_dangerously"))) {
+    if (b->public_key == 0 || ev->outcome != CAPTURE_STORED) {
+        return;
+    }
+    if (slice_eq(ev->ev.event, SLICE("$merge_dangerously"))) {
         capture_reject(b, ev,
                        "a public token cannot force a merge; apply it with `tallyman rejected "
                        "retry`, or send it to the native endpoint with a service key");
+    } else if (exported_person_is_in(ev->ev.text)) {
+        capture_reject(b, ev,
+                       "a public token cannot send an export's person_id or person, which force a "
+                       "merge; apply it with `tallyman rejected retry`, or use `tallyman import`");
     }
 }
 

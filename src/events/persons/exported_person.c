@@ -68,9 +68,9 @@ static bool read_api_person(struct slice person, struct exported_person *out,
     return out->id.len != 0;
 }
 
-bool exported_person_read(struct slice event, struct exported_person *out, struct buf *memory)
+static bool find_person(struct slice event, struct exported_person *out, struct slice *properties)
 {
-    struct slice id = {0}, properties = {0}, person = {0}, object;
+    struct slice id = {0}, person = {0}, object;
 
     *out = (struct exported_person){0};
     if (json_event_check(event, &object, NULL) != 0) {
@@ -79,10 +79,27 @@ bool exported_person_read(struct slice event, struct exported_person *out, struc
     struct json_iter it = json_iter_object(object);
     for (struct slice name, value; json_next_member(&it, &name, &value);) {
         id = slice_eq(name, SLICE("person_id")) ? value : id;
-        properties = slice_eq(name, SLICE("person_properties")) ? value : properties;
+        *properties = slice_eq(name, SLICE("person_properties")) ? value : *properties;
         person = slice_eq(name, SLICE("person")) ? value : person;
     }
-    if (!exported_person_read_id(id, &out->id) && !read_api_person(person, out, &properties)) {
+    return exported_person_read_id(id, &out->id) || read_api_person(person, out, properties);
+}
+
+bool exported_person_is_in(struct slice event)
+{
+    const struct slice start = SLICE("\"person"); /* of both names */
+    struct exported_person person;
+    struct slice properties = {0};
+
+    return event.len > 0 && memmem(event.ptr, event.len, start.ptr, start.len) != NULL &&
+           find_person(event, &person, &properties);
+}
+
+bool exported_person_read(struct slice event, struct exported_person *out, struct buf *memory)
+{
+    struct slice properties = {0};
+
+    if (!find_person(event, out, &properties)) {
         return false;
     }
     (void)exported_person_read_properties(properties, memory);

@@ -21,6 +21,8 @@ bool exported_person_may_be_in(struct slice event);
 /* Reads person_id and person_properties, or else the object `person`, from any text. False if
  * it states no person, or if `memory`, which holds the properties, has failed. */
 bool exported_person_read(struct slice event, struct exported_person *out, struct buf *memory);
+/* Whether exported_person_read would find a person. It is quick for an SDK's event. */
+bool exported_person_is_in(struct slice event);
 /* These read checked JSON values. The second repairs an object, or the JSON text of one, into
  * `out`, and accepts an absent value. */
 bool exported_person_read_id(struct slice value, struct slice *out);

@@ -189,7 +189,7 @@ int person_link_alias(struct store *s, struct person_link *l, struct err *e)
         if (l->person == NULL) {
             return add_id(s, l, l->other, &l->id, no_claim, e);
         }
-        if (l->change.historical && !l->person->identified && !l->person->detached) {
+        if (!l->person->identified && !l->person->detached) {
             return merge(s, l, l->other, l->person, NULL, e);
         }
     }

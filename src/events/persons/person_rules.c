@@ -14,14 +14,17 @@
 #define LISTED_IDS_MAX 100 /* read from one event; PostHog lists one */
 #define SLICE_NS       UINT64_C(5000000)
 
-#define PERSON_PROPERTIES(X)             \
-    X(SET, "$set")                       \
-    X(SET_ONCE, "$set_once")             \
-    X(UNSET, "$unset")                   \
-    X(ANONYMOUS_ID, "$anon_distinct_id") \
-    X(ALIAS, "alias")                    \
-    X(PREVIOUS_ID, "previousId")         \
-    X(PROFILE, "$process_person_profile")
+#define PERSON_PROPERTIES(X)                \
+    X(SET, "$set")                          \
+    X(SET_ONCE, "$set_once")                \
+    X(UNSET, "$unset")                      \
+    X(ANONYMOUS_ID, "$anon_distinct_id")    \
+    X(ALIAS, "alias")                       \
+    X(PREVIOUS_ID, "previousId")            \
+    X(PROFILE, "$process_person_profile")   \
+    /* These count only in an $identify. */ \
+    X(IS_IDENTIFIED, "$is_identified")      \
+    X(DEVICE_ID, "$device_id")
 
 #define X(symbol, name) PROPERTY_##symbol,
 enum { PERSON_PROPERTIES(X) PROPERTY_COUNT };
@@ -176,6 +179,17 @@ static struct slice id_from_json(struct slice value, struct buf *memory)
     return buf_slice(memory);
 }
 
+/* Whether a client's SDK says that the id is a visitor's. Server SDKs send neither property. */
+static bool is_visitor(struct slice id, const struct slice found[PROPERTY_COUNT])
+{
+    struct slice device = found[PROPERTY_DEVICE_ID];
+
+    if (found[PROPERTY_IS_IDENTIFIED].len != 0) {
+        return slice_eq(found[PROPERTY_IS_IDENTIFIED], SLICE("false"));
+    }
+    return device.len != 0 && json_string_raw(device, &device) && json_string_is(device, id);
+}
+
 /* Returns false if the event has no effect. */
 static bool read_effect(struct effect *f, const struct queue_event *ev, struct slice properties)
 {
@@ -203,8 +217,10 @@ static bool read_effect(struct effect *f, const struct queue_event *ev, struct s
     if (slice_eq(f->link.other_id.text, f->link.id.text)) {
         f->link.other_id.text = SLICE("");
     } else {
-        /* Server SDKs also send $identify just to set properties, even for anonymous ids. */
-        f->identifies = f->kind == SEGMENT_IDENTIFY;
+        /* Also without a device, or anyone could claim the user as one. */
+        f->identifies =
+            f->kind == SEGMENT_IDENTIFY || (f->kind == IDENTIFY && f->link.other_id.text.len == 0 &&
+                                            !is_visitor(f->link.id.text, found));
     }
     return flag_read(found[PROPERTY_PROFILE]) != FLAG_FALSE &&
            (f->identifies || f->link.other_id.text.len != 0 ||
@@ -549,7 +565,7 @@ bool person_rules_prepare(const struct queue_event *ev, struct slice properties,
     if (kind != SEGMENT_IDENTIFY) {
         find_properties(properties, found);
         buf_put_char(&text, '{');
-        for (size_t i = 0; i < PROPERTY_COUNT; i++) {
+        for (size_t i = 0; i < (kind == IDENTIFY ? PROPERTY_COUNT : PROPERTY_IS_IDENTIFIED); i++) {
             if (found[i].len != 0) {
                 buf_printf(&text, "%s\"%s\":", text.len > 1 ? "," : "", property_names[i].ptr);
                 buf_put_slice(&text, found[i]);

@@ -69,6 +69,15 @@ def test_a_user_does_not_join_another_through_identify_or_a_devices_alias(client
         ["ann", "pc", "ann@", "tablet"], ["bob"], ["cat"], ["dan"], ["eve", "watch"], ["fay"]]
 
 
+def test_a_rebuild_keeps_a_backend_s_users_apart_and_a_visitor_with_the_user(client):
+    client.send(event("a", "$identify"), event("b", "$identify"), event("a", "$create_alias", alias="b"),
+                identify("a", "b"), event("pc", "$identify", is_identified=False, set={"n": 1}), identify("a", "pc"))
+    client.settle()
+    client.cli("rebuild", "--yes")
+    client.settle()
+    assert client.profiles() == {"a pc": {"n": 1}, "b": {}}
+
+
 def test_a_detached_id_takes_its_values_and_stays_out(client):
     client.send(event("pc", set={"screen": 1}), identify("ann", "pc", set={"plan": "pro"}), identify("ann", "phone"))
     assert client.find("ann")["person_id"] == client.person_id("pc")

@@ -32,7 +32,7 @@ def apply(model, call):
         if other is not person and (forced or not other.identified):
             person.properties = other.properties | person.properties
             model.update({name: person for name, owner in model.items() if owner is other})
-        person.identified = True
+    person.identified |= bool(other_id) or call["event"] == "$identify"
     person.properties = properties["$set_once"] | person.properties
     person.properties.update(properties["$set"])
     for key in properties["$unset"]:
@@ -45,10 +45,10 @@ def random_call(rng):
 
     (user, other), device = rng.sample(USERS, 2), rng.choice(DEVICES)
     name, link = rng.choices([("e", {}), ("$identify", {"anon_distinct_id": device}),
-                              ("$create_alias", {"alias": device}), ("$merge_dangerously", {"alias": other})],
-                             [20, 4, 2, 1])[0]
+                              ("$create_alias", {"alias": device}), ("$merge_dangerously", {"alias": other}),
+                              ("$identify", {})], [20, 4, 2, 1, 2])[0]
     # The model has no times, so a $set_once has the same value everywhere (see test_person_order.py).
-    return event(user if link else rng.choice([user, device]), name, set=values(1),
+    return event(user if name != "e" else rng.choice([user, device]), name, set=values(1),
                  set_once={key: key for key in values(2)}, unset=list(values(rng.randrange(2))), **link)
 
 

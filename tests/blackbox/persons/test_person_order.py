@@ -22,12 +22,14 @@ def history(rng, times):
                 "unset": rng.sample("abcd", rng.random() < 0.1)}
 
     def call(at):
-        kind = rng.choices(["visit", "sign in", "force"], [12, 6, 1])[0]
+        kind = rng.choices(["visit", "sign in", "force", "backend"], [12, 6, 1, 1])[0]
         one, other = rng.sample(USERS + DEVICES, 2)
         if kind == "visit":
             return event(one, at=at, **changes())
         if kind == "force":
             return event(one, "$merge_dangerously", at=at, alias=other, **changes())
+        if kind == "backend":
+            return event(one, "$identify", at=at, **changes())
         user = rng.choice(USERS)
         return identify(user, rng.choice([*DEVICES, *(name for name in USERS if name != user)]), at=at, **changes())
 
@@ -42,14 +44,14 @@ def expected(calls):
         joined = group[one] | group[other]
         group.update(dict.fromkeys(joined, joined))
 
-    sign_ins = [(call["distinct_id"], call["properties"]["$anon_distinct_id"])
+    sign_ins = [(call["distinct_id"], call["properties"].get("$anon_distinct_id"))
                 for call in calls if call["event"] == "$identify"]
     users = {user for user, _ in sign_ins}
     for call in calls:
         if "alias" in call["properties"]:
             join(call["distinct_id"], call["properties"]["alias"])
     for user, device in sign_ins:
-        if not group[device] & users:
+        if device and not group[device] & users:
             join(user, device)
     persons = {}
     for ids in map(frozenset, group.values()):
