@@ -295,15 +295,20 @@ bool auth_must_verify(void *ctx, const struct http_request *req)
            control_is_limited_key(store_control(store), token);
 }
 
-/* Only access tokens get a specific error. Other credentials keep the uniform 401. */
+/* Only access tokens and valid keys get a specific error. Others keep the uniform 401. */
 void auth_explain_refusal(void *ctx, struct http_request *req, enum http_auth auth, struct err *e)
 {
     unsigned scope = route_scope(req, auth);
+    char names[SCOPES_TEXT_SIZE];
     struct caller caller;
     struct slice token;
 
     if (*(struct store **)ctx == NULL && presents_service_key(req, &token)) {
         (void)keys_unavailable(e);
+    } else if (presents_service_key(req, &token) &&
+               check_route(*(struct store **)ctx, req, scope, &caller, NULL) == ERR_FORBIDDEN) {
+        (void)err_set(e, ERR_UNAUTHORIZED, "This key lacks the scope %s.",
+                      scopes_text(scope, " or ", names));
     } else if (oauth_token_of(req, &token) && check_route(*(struct store **)ctx, req, scope,
                                                           &caller, e) == ERR_INSUFFICIENT_SCOPE) {
         oauth_add_scope_challenge(req, &caller, scope);
@@ -320,6 +325,6 @@ void auth_explain_node_refusal(void *ctx, struct http_request *req, enum http_au
     }
     (void)err_set(e, ERR_UNAUTHORIZED,
                   "This node is a standby or serves only the history, so it cannot check keys. "
-                  "Send the token in its token_file, or use the Unix socket.");
+                  "Send the token in its token_file, or use the Unix socket without a key.");
     oauth_add_error_headers(req, e->code);
 }

@@ -116,12 +116,13 @@ static bool has_body(const struct http_request *req)
 static void refuse_credential(struct http_request *req)
 {
     const struct http_config *config = &req->server->config;
+    const char *advice = req->conn != NULL && req->conn->unix_socket
+                             ? " Send a valid service key."
+                             : " Send a valid service key, or use the Unix socket.";
     struct err e = {0};
 
     (void)err_set(&e, ERR_UNAUTHORIZED, "%s%s", message_of(ERR_UNAUTHORIZED),
-                  config->token.len == 0 && !config->proxy_authenticates
-                      ? " Send a service key, or use the Unix socket."
-                      : "");
+                  config->token.len == 0 && !config->proxy_authenticates ? advice : "");
     if (config->explain != NULL) {
         config->explain(config->authorize_ctx, req, req->auth, &e);
     } else {

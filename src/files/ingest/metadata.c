@@ -167,7 +167,8 @@ int metadata_checksum(const struct metadata *m, struct err *e)
         return err_set(e, ERR_INVALID_CHECKSUM,
                        m->has_checksum
                            ? "checksum must be blake3: and 64 lower-case hexadecimal digits"
-                           : "Upload-Metadata has no checksum (blake3: and 64 digits)");
+                           : "Upload-Metadata has no checksum (blake3: and 64 digits); send one, "
+                             "or run `tallyman project set ID --no-require-checksum`");
     }
     return 0;
 }

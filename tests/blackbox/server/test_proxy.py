@@ -46,13 +46,18 @@ def test_the_history_and_metrics_need_a_credential_on_loopback(server):
     with socket.create_connection((server.host, server.port)) as bare_nginx:
         bare_nginx.sendall(b"GET /v1/events HTTP/1.0\r\n\r\n")
         assert bare_nginx.makefile("rb").readline().split()[1] == b"401"
-    assert "Send a service key, or use the Unix socket" in server.get("/metrics").json["message"]
+    assert "Send a valid service key, or use the Unix socket" in server.get("/metrics").json["message"]
     assert server.get("/v1/events", unix=True).json["events"] == []
     assert server.get("/readyz").status == 200
 
     key = server.cli("key", "create", "--instance", "--scopes", "history:read", check=0).stdout.split()[-1]
     assert server.get("/v1/events", headers=FORWARDED | bearer(key)).status == 200
     assert server.append(batch("b"), headers=bearer(key)).status == 401
+    for unix in False, True:
+        refused = server.get("/metrics", headers=bearer(key), unix=unix)
+        assert (refused.status, refused.json["message"]) == (401, "This key lacks the scope metrics:read.")
+    unknown = server.get("/metrics", headers=bearer("tms_unknown"), unix=True)
+    assert unknown.json["message"].endswith("Send a valid service key.")
     assert server.get("/metrics", headers=bearer(key)).status == 401
     assert statuses(server, {}, unix=True) == {200}
 

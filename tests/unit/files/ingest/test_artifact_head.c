@@ -468,6 +468,7 @@ static void test_checksums(void **state)
     with("other", "", 0, &m);
     assert_int_equal(metadata_checksum(&m, &e), ERR_INVALID_CHECKSUM);
     assert_non_null(strstr(e.text, "has no checksum"));
+    assert_non_null(strstr(e.text, "--no-require-checksum"));
 }
 
 /* A filename is never a reason to refuse (artifacts.md 4.2, hole 13). */
