@@ -10,7 +10,8 @@ static const struct problem_kind disk_full = {
     .code = "disk_full",
     .title = "The data directory's disk is full",
     .remedy = "Free space or grow the file system; no restart is needed. If a client is flooding a "
-              "project, revoke its key. To get space back, run `tallyman project delete` or drop "
+              "project, revoke its key. To get space back, run `tallyman project delete`, or "
+              "delete the flood or "
               "old events, as docs/operations/troubleshooting.md shows. In a cluster, this node "
               "hands over by itself once a standby has enough free space.",
     .critical = true};

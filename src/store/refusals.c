@@ -26,17 +26,15 @@ static const struct {
                        "key that sends too much.",
                        false},
                       5},
-    [REFUSAL_STORAGE] = {{"project_storage_full", "A project has reached its size limit",
-                          "Raise it with `tallyman limit set ID --stored-size SIZE`, or delete old "
-                          "events with `tallyman event-retention set ID --days N`.",
-                          false},
-                         60},
+    [REFUSAL_STORAGE] =
+        {{"project_storage_full", "A project has reached its size limit",
+          "Raise it with `tallyman limit set ID --stored-size SIZE`. " REMEDY_DELETE_EVENTS
+          " After an erasure, set the size again to measure it.",
+          false},
+         60},
     [REFUSAL_ALLOWANCE] = {{"project_storage_full",
                             "A project's events are refused to save the disk",
-                            "Free space, grow the file system, or delete old events with `tallyman "
-                            "event-retention set ID --days N`. If the events are a flood, replace "
-                            "the project's public token.",
-                            false},
+                            "Free space or grow the file system. " REMEDY_DELETE_EVENTS, false},
                            60},
     [REFUSAL_REJECTED_LIST] = {{"rejected_list_full", "A project's rejected list is full",
                                 "Fix the client named by `tallyman rejected --project ID`, then "

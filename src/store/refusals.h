@@ -6,6 +6,13 @@
 #include "store/projects/control.h"
 #include "store/store.h"
 
+/* A retention keeps at least a day, so it frees nothing after a flood of today. */
+#define REMEDY_DELETE_EVENTS                                                                       \
+    "After a flood, replace the project's public token, and then delete the flood with "           \
+    "`tallyman event erase ID --distinct-id USER`; docs/operations/troubleshooting.md shows how "  \
+    "to find its IDs, or to delete many. `tallyman event-retention set ID --days N` deletes only " \
+    "events older than N days."
+
 enum refusal_kind {
     REFUSAL_QUEUE,
     REFUSAL_OUTBOX,

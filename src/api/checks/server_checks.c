@@ -14,6 +14,7 @@
 #include "os/os.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"
+#include "store/refusals.h"
 #include "store/restore/backup_record.h"
 #include "store/restore/carried.h"
 #include "worker/job.h"
@@ -43,8 +44,7 @@ KIND(history_indexing, false, "The history index is being rebuilt",
 KIND(history_seal_failing, false, "The history could not be compressed",
      "Run `tallyman verify`, check the disk, and restart the server.");
 KIND(disk_low, false, "The data directory's disk is filling up",
-     "Free space, grow the file system, or delete old events with `tallyman event-retention set "
-     "ID --days N`.");
+     "Free space or grow the file system. " REMEDY_DELETE_EVENTS);
 KIND(uploads_no_space, false, "Uploads are refused for lack of disk space", FREE_SPACE);
 KIND(backup_missing, false, "This data directory has never been backed up",
      "Schedule `tallyman backup`. If you back it up another way, create an empty file "

@@ -12,6 +12,7 @@
 #include "store/pipelines/unsent.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/delivered.h"
+#include "store/refusals.h"
 #include "store/sql.h"
 
 enum database { QUEUE, FILES, DATABASES };
@@ -66,8 +67,8 @@ static const struct check checks[] = {
      "SELECT p.name, printf('%d event%s', quarantined, iif(quarantined = 1, '', 's'))" OF_PROJECTS(
          "project_counters") " AND quarantined > 0"},
     {{"size_limit_near", "A project is close to its size limit, where events are refused",
-      "Raise it with `tallyman limit set PROJECT --stored-size SIZE`, or delete old events with "
-      "`tallyman event-retention set PROJECT --days N`.",
+      "Raise it with `tallyman limit set ID --stored-size SIZE`. " REMEDY_DELETE_EVENTS
+      " After an erasure, set the size again to measure it.",
       false},
      QUEUE,
      SCOPES_ALL,

@@ -73,7 +73,8 @@ def test_a_flood_gets_one_allowance_until_space_is_freed(server):
     filler, stored = leave(server, 8), events(0)
     assert send(noisy, stored).status == 200
     assert 3 < flood(noisy) < 4  # a hundredth of the disk
-    assert "public token" in problems(server)["project_storage_full", noisy.name]["remedy"]
+    remedy = problems(server)["project_storage_full", noisy.name]["remedy"]
+    assert "public token" in remedy and "`tallyman event erase ID --distinct-id USER`" in remedy
     assert send(noisy, events(0)).status == 503 and send(noisy, stored).status == 200, "only a duplicate gets in"
     segment = {"writeKey": noisy.token, "userId": "u", "event": "e"}
     assert noisy.request("POST", "/v1/track", segment).status == 429
@@ -144,4 +145,20 @@ def test_a_flood_that_fills_the_engine_s_disk_stops_nobody_else(small_disk, make
         server.settle()
     others_get_in()
     assert sum(warned) > 10 and ("disk_full", "") not in problems(server)
+    server.stop()
+
+
+@pytest.mark.slow
+def test_the_advised_erasure_lets_a_flooded_project_send_again(small_disk, make_server):  # noqa: F811
+    server = make_server("--generation-bytes", "1MiB", name=str(small_disk / "data"))
+    noisy = Client(server)
+    assert send(noisy, events(0)).status == 200
+    server.settle()
+    leave(server, 13)
+    while flood(noisy) > 0:
+        server.settle()
+    assert all("event erase" in problems(server)[key]["remedy"]
+               for key in [("project_storage_full", noisy.name), ("disk_low", "")])
+    server.cli("event", "erase", noisy.name, "--distinct-id", "u", "--yes", check=0)
+    wait_for(lambda: send(noisy, events(0)).status == 200, seconds=90)
     server.stop()
