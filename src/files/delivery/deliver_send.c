@@ -319,10 +319,10 @@ static int note_stopped(struct deliver_slot *s, struct err *e)
         s->verdict.wait_ms = 0;
         return s->work.task == DELIVERY_SEND ? note_retry(s, e) : note_unseen(s, e);
     }
-    /* What is sent stays sent, and is verified after the next start. */
+    /* What is sent stays sent, and is verified after the next start. A stop is no failure, so it
+     * leaves no error for the status to report. */
     return s->work.task == DELIVERY_SEND
-               ? delivery_index_retry(s->d->index, &s->work.plan, now_s(), deliver_now_ms(),
-                                      "the process exited during the delivery", e)
+               ? delivery_index_retry(s->d->index, &s->work.plan, now_s(), deliver_now_ms(), "", e)
                : 0;
 }
 

@@ -407,7 +407,7 @@ def test_the_end_cancels_a_copy(world, end):
         if theirs is not None:
             os.close(theirs)
     assert tree(place) == {}
-    assert world.row(a)[:2] == ("retry_wait", 1)
+    assert world.row(a)[:3] == ("retry_wait", 1, "")  # an error would be reported as files_failing
     world.start()
     world.until(a, "verified")
     assert tree(place) == arrived(a, "a_file.bin")
