@@ -37,8 +37,11 @@
 #include "store/disk_reserve.h"
 #include "store/known_disks.h"
 
-#define PATH_BYTES  6200
-#define TEMP_BYTES  (64 + 32)
+#define PATH_BYTES 6200
+#define TEMP_BYTES (64 + 32)
+#define EARLIER_FILES_TEXT                                                                    \
+    ". A new disk lacks the earlier files: tallyman park retry ID sends one again while its " \
+    "local copy exists"
 #define MODE_FOLDER 0755
 #define MODE_FILE   0644
 #define TELL_NS     UINT64_C(100000000)
@@ -372,7 +375,7 @@ static bool disk_there(const struct artifact_job *job, struct artifact_verdict *
         out->scope = ARTIFACT_PLACE;
         return say(out, ARTIFACT_RETRY, "",
                    "%s " DISK_ABSENT_TEXT ": mount its disk, or if this is its new disk, create "
-                   "any file in it",
+                   "any file in it" EARLIER_FILES_TEXT,
                    job->place);
     }
     known_disk_remember(job->data, job->place);
@@ -391,7 +394,10 @@ static bool place_there(const struct artifact_job *job, struct artifact_verdict 
     if (r < 0 && r != -ENOENT && r != -ENOTDIR) {
         return say_failed(out, r, "stat", job->place);
     }
-    return say(out, ARTIFACT_RETRY, "", "the directory %s does not exist", job->place);
+    bool other_disk = job->data != NULL && known_disk_is_absent(job->data, job->place);
+    return say(out, ARTIFACT_RETRY, "",
+               "the directory %s does not exist: mount its disk, or create it%s", job->place,
+               other_disk ? EARLIER_FILES_TEXT : "");
 }
 
 static bool folder_made(const struct artifact_job *job, const struct paths *p,

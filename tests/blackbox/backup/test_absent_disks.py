@@ -92,6 +92,27 @@ def test_files_wait_for_their_disk(world):
     delivered(world, place)
 
 
+@pytest.mark.parametrize("name", ["", "below"])
+def test_the_remedy_fills_a_new_disk(world, name):
+    point = world.mounts.mount(world.workdir / "films", world.mounts.image("old"))
+    place = point / name
+    place.mkdir(exist_ok=True)
+    world.cli("project", "create", place.name, "--directory", place, "--no-require-key")
+    earlier = delivered(world, place)
+    world.mounts.unmount(point)
+    waiting = world.accept(place, name="a.bin")
+    wait_for(lambda: "mount its disk" in str(world.delivery(waiting)))
+    assert "park retry ID sends one again while its local copy exists" in str(world.delivery(waiting))
+
+    world.mounts.mount(point, world.mounts.image("new"))
+    place.mkdir(exist_ok=True)
+    (place / "new-disk").touch()
+    world.cli("park", "retry", waiting.id, earlier.id)
+    wait_for((place / earlier.id).exists)
+    for file in waiting, earlier:
+        world.check_delivered(file, place)
+
+
 def test_an_absent_disk_is_not_taken_for_consumers_that_removed_everything(world):
     image = world.mounts.image("disk")
     place = world.mounts.mount(world.workdir / "films", image)

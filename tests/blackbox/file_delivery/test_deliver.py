@@ -98,7 +98,7 @@ def test_hole_6_18_an_absent_directory_is_waited_for_and_never_made_and_holds_no
     for a in passing:
         world.until(a, "verified")
     state, attempts, error, way_out = world.until(waiting[0], "retry_wait")
-    assert attempts >= 1 and error == f"the directory {absent} does not exist" and way_out == ""
+    assert attempts >= 1 and error == f"the directory {absent} does not exist: mount its disk, or create it" and way_out == ""
     assert "the project gamma has no destination" in wait_for(lambda: world.row(homeless)[2], lambda: world.log)
     wait_for(lambda: sum(world.row(a)[1] for a in waiting) >= 3, lambda: world.log)
     assert not absent.exists()

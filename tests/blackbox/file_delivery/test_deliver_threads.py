@@ -201,7 +201,7 @@ def test_a_person_asks_the_server(make_server, workdir):
     wait_for(lambda: delivery().get("state") == "retry_wait")
     status = wait_for(lambda: (s := held()) and s["holds"] and s)
     assert [(h["scope"], h["key"], h["text"]) for h in status["holds"]] == \
-        [("project", "demo", f"the directory {place} does not exist")]
+        [("project", "demo", f"the directory {place} does not exist: mount its disk, or create it")]
     assert status["running"] == [] and status["late"] == 0
     place.mkdir()
     answer = server.request("POST", f"/api/v1/artifacts/{id}/retry", body=b"{}", headers={"Content-Type": "application/json"}, unix=True)
