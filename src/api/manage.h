@@ -24,7 +24,7 @@
 struct manage_engine {
     char state[24]; /* "off", "running", ... : the supervisor's words */
     uint64_t restarts;
-    char detail[200]; /* why it is not running; "" */
+    char detail[336]; /* why it is not running, with room for a whole error text; "" */
 };
 
 /* The artifact door, as far as this process knows; what was delivered is in delivery.sqlite. */

@@ -373,10 +373,11 @@ static int copy_engine(struct backup *b, const char **word, struct err *e)
     int r;
     bool running = freeze_running(b, &n);
     if (backup_is_tiered(b)) {
-        r = running ? copy_tiered(b, n, e)
-                    : err_set(e, ERR_REFUSED,
-                              "a backup with a cold tier needs a running engine; start the server "
-                              "and check tallyman status");
+        r = running
+                ? copy_tiered(b, n, e)
+                : err_set(e, ERR_REFUSED, "a backup with a cold tier needs a running engine; %s",
+                          b->live ? "tallyman status says why it is not running"
+                                  : "start the server and check tallyman status");
     } else if (running) {
         r = copy_data(b, WALK_PLAIN, e);
         if (r == 0) {

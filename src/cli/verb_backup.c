@@ -1,6 +1,7 @@
 /* tallyman backup: a copy of a data directory, beside the server that works on it or without one
  * (backup/backup.h). Prints where it stands and what was copied. */
 #include "backup/backup.h"
+#include "backup/backup_cold.h"
 #include "cli/backup_location.h"
 #include "cli/backup_offsite.h"
 #include "cli/verbs.h"
@@ -132,7 +133,8 @@ static int run(const char *dir, const char *data, const struct client_target *ta
             code = EXIT_LEFT_OUT;
         }
     }
-    if (code != EXIT_DONE && b.live && b.engine_error.code == ERR_CONNECT) {
+    if (code != EXIT_DONE && b.live && b.engine_error.code == ERR_CONNECT &&
+        !backup_is_tiered(&b)) {
         output_error(VERB, BACKUP_ENGINE_HINT " (docs/operations/clickhouse-copy.md)");
     }
     if (r != ERR_USAGE && r != ERR_LOCKED) {

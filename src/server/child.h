@@ -29,7 +29,7 @@
 /* And from there until child_end waits no longer: in a read of a dead mount not even SIGKILL ends a
  * process. Its pipe is closed with us; it ends when the read does. */
 #define CHILD_GIVE_UP_MS        5000u
-#define CHILD_EXIT_TEXT_MAX     188u
+#define CHILD_EXIT_TEXT_MAX     304u
 #define CHILD_FAILURES_REPORTED 3u /* early exits in a row that make a problem */
 
 /* X(symbol, name in status) */

@@ -155,6 +155,11 @@ def test_a_copy_of_the_directory_leaves_the_objects_alone(site, bucket, workdir)
     for name in "same-inode", "copy":
         site.start(name=name)
         wait_for(lambda: "remove engine/cold-home" in site.problem())
+    advice = "otherwise restore a backup instead"
+    wait_for(lambda: advice in site.request("GET", "/api/v1/status").json["engine"]["detail"])
+    assert advice in site.server.cli("query", site.name, "SELECT 1", "--retry", "0s", check=1).stderr
+    refusal = site.server.cli("backup", workdir / "backup", "--retry", "0s", check=1).stderr
+    assert "needs a running engine" in refusal and "the server" not in refusal
     site.delete(site.old[0])
     site.capture()
     site.server.stop()
