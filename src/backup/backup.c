@@ -41,6 +41,7 @@
 #include "history/journal/cut.h"
 #include "history/journal/epoch.h"
 #include "history/journal/mark.h"
+#include "os/identity.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 #include "store/store.h"
@@ -74,6 +75,19 @@ static bool is_history_cut(struct slice status)
            json_member(journal, SLICE("poisoned"), &poisoned) && slice_eq(poisoned, SLICE("true"));
 }
 
+/* The files that a backup would read are then not those that have the acknowledged data. */
+static int check_displaced(struct slice status, const char *store, struct err *e)
+{
+    struct slice member, value, cause;
+
+    if (json_member(status, slice_cstr(store), &member) &&
+        json_member(member, SLICE("cause"), &value) && json_string_raw(value, &cause) &&
+        memmem(cause.ptr, cause.len, OS_DISPLACED_TEXT, strlen(OS_DISPLACED_TEXT)) != NULL) {
+        return err_set(e, ERR_REFUSED, "%.*s", (int)cause.len, cause.ptr);
+    }
+    return 0;
+}
+
 static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err *e)
 {
     struct backup *b = ctx;
@@ -91,6 +105,8 @@ static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err
     if (r == 0 && answer.status != 200) {
         r = client_refusal(client, &answer, e);
     }
+    r = r != 0 ? r : check_displaced(buf_slice(&answer.body), "queue", e);
+    r = r != 0 ? r : check_displaced(buf_slice(&answer.body), "journal", e);
     if (r == 0 && !b->options.replace && is_history_cut(buf_slice(&answer.body))) {
         r = err_set(e, ERR_CORRUPT, "damage has cut off the history's end. " LOST_END_REMEDY);
     } else if (r == 0 && is_history_cut(buf_slice(&answer.body))) {
@@ -238,6 +254,25 @@ static int check_history_end(const struct backup *b, uint64_t marked, struct err
 
 /* ---- all of it ---- */
 
+/* Before the server is asked for its position, because its answer vouches for this file. */
+static struct os_file_id identify_database(const char *data)
+{
+    char path[BACKUP_FULL_MAX];
+    return backup_join(path, data, STORE_FILE, NULL) == 0 ? os_file_id_of(path, -1)
+                                                          : (struct os_file_id){0};
+}
+
+static int check_same_database(const char *data, const struct os_file_id *id, struct err *e)
+{
+    char path[BACKUP_FULL_MAX];
+    int r = backup_join(path, data, STORE_FILE, e);
+    if (r == 0 && os_is_displaced(path, id)) {
+        r = err_set(e, ERR_REFUSED,
+                    STORE_FILE " was replaced during the backup; check tallyman status");
+    }
+    return r;
+}
+
 static int copy_key(struct backup *b, struct err *e)
 {
     int r = backup_take(b, BACKUP_HEAD_KEY, BACKUP_FRESH, BACKUP_ALL, e);
@@ -309,6 +344,7 @@ int backup_run(struct backup *b, const char *data, const char *dir,
                const struct client_target *target, const struct backup_options *options,
                struct err *e)
 {
+    struct os_file_id database = identify_database(data);
     bool history_continues = false;
     uint64_t marked = marked_events(data);
     *b = (struct backup){
@@ -328,6 +364,7 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     }
     if (r == 0) {
         r = copy_other_stores(b, e);
+        r = r != 0 ? r : check_same_database(data, &database, e);
     }
     if (r == 0 && options->quick && history_continues) {
         r = data_loss_check_database(b->tree, e);

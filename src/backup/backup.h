@@ -320,7 +320,7 @@ int restore_run_from(const struct restore_source *source, const struct newest_ba
  * `source` is NULL. */
 int restore_entry(const struct restore_source *source, const char *tree,
                   const struct backup_entry *entry, const char *path, struct err *e) MUST_CHECK;
-/* ERR_REFUSED when an interrupted restore left this directory. */
+/* ERR_REFUSED when an interrupted restore left this directory, or as data_loss_check_rescued. */
 int restore_check(const char *data, struct err *e) MUST_CHECK;
 
 #endif

@@ -8,8 +8,10 @@
 #include "backup/backup.h"
 #include "base/log.h"
 #include "files/adopt/canner.h"
+#include "history/journal/displaced.h"
 #include "history/journal/layout.h"
 #include "os/os.h"
+#include "store/displaced.h"
 #include "store/store.h"
 
 static bool exists(const char *data, const char *name)
@@ -79,4 +81,11 @@ int data_loss_check_start(const char *data, struct err *e)
                    "%.100s. Restore a backup, or start without them after: install -m 600 "
                    "/dev/null %.125s/" STORE_FILE,
                    loss.text, data);
+}
+
+int data_loss_check_rescued(const char *data, struct err *e)
+{
+    int r = store_check_rescued(data, e);
+
+    return r != 0 ? r : journal_check_rescued(data, e);
 }

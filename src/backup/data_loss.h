@@ -13,4 +13,7 @@ int data_loss_check_database(const char *data, struct err *e) MUST_CHECK;
  * is only logged, because that is how an operator accepts the loss. */
 int data_loss_check_start(const char *data, struct err *e) MUST_CHECK;
 
+/* ERR_REFUSED while the copy of a displaced database or tail waits for the operator (rescue.h). */
+int data_loss_check_rescued(const char *data, struct err *e) MUST_CHECK;
+
 #endif

@@ -23,6 +23,7 @@
 
 #include "backup/backup.h"
 #include "backup/carry.h"
+#include "backup/data_loss.h"
 #include "base/ensure.h"
 #include "events/parts/inventory.h"
 #include "files/package/file_deletion.h"
@@ -69,7 +70,7 @@ int restore_check(const char *data, struct err *e)
     }
     /* Where no directory can be, opening it says so better. */
     bool none = r == -ENOENT || r == -ENOTDIR || r == -ENAMETOOLONG;
-    return none ? 0 : err_os(e, r, "stat", path);
+    return none ? data_loss_check_rescued(data, e) : err_os(e, r, "stat", path);
 }
 
 int restore_check_space(const char *data, uint64_t bytes, struct err *e)

@@ -11,7 +11,7 @@ enum directory_content {
     DIRECTORY_HAS_OTHER_FILES
 };
 
-/* ERR_NOT_FOUND if it has no journal. Both functions refuse an interrupted restore. */
+/* ERR_NOT_FOUND if it has no journal. Both functions refuse what restore_check does. */
 int data_directory_find_journal(const char *data, struct err *e) MUST_CHECK;
 int data_directory_classify(const char *data, enum directory_content *out,
                             struct err *e) MUST_CHECK;

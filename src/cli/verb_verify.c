@@ -329,7 +329,7 @@ static int run(const char *data, bool chain, bool json, struct verify_head *head
     struct reports all = {.head = head, .queue = {.json = json}, .artifacts = {.json = json}};
     struct err e = {0};
     int code = EXIT_FAILED;
-    if (look(data, &all, &e) != 0) {
+    if (data_loss_check_rescued(data, &e) != 0 || look(data, &all, &e) != 0) {
         output_error("verify", "%s", e.text);
     } else {
         if (json) {

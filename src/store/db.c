@@ -13,7 +13,9 @@
 #include <sys/types.h>
 
 #include "base/ensure.h"
+#include "base/thread.h"
 #include "os/bulk.h"
+#include "os/identity.h"
 #include "os/os.h"
 
 /* Whether the last write into the WAL or the database failed for a quota, which SQLite does not
@@ -214,6 +216,40 @@ static void configure(void)
     write_whole_pages();
 }
 
+/* ---- a database that has lost its name ---- */
+
+static struct {
+    pthread_mutex_t lock;
+    const char *path; /* NULL: none */
+    struct os_file_id id;
+} pinned = {.lock = PTHREAD_MUTEX_INITIALIZER};
+
+void db_pin(const char *path, const struct os_file_id *id)
+{
+    mutex_lock(&pinned.lock);
+    pinned.path = path;
+    pinned.id = *id;
+    mutex_unlock(&pinned.lock);
+}
+
+void db_unpin(const char *path)
+{
+    mutex_lock(&pinned.lock);
+    pinned.path = pinned.path == path ? NULL : pinned.path;
+    mutex_unlock(&pinned.lock);
+}
+
+static bool is_impostor(const char *path)
+{
+    mutex_lock(&pinned.lock);
+    bool other =
+        pinned.path != NULL && strcmp(pinned.path, path) == 0 && os_is_displaced(path, &pinned.id);
+    mutex_unlock(&pinned.lock);
+    return other;
+}
+
+/* ---- connections ---- */
+
 int db_open(const char *path, int flags, int cache_kib, struct sqlite3 **out, struct err *e)
 {
     /* A foreign process that writes for a moment is waited for, but not long: this is the loop. */
@@ -228,6 +264,9 @@ int db_open_waiting(const char *path, int flags, int cache_kib, int busy_ms, str
     int r = 0;
 
     *out = NULL;
+    if (is_impostor(path)) {
+        return err_set(e, ERR_STORE_POISONED, STORE_FILE OS_DISPLACED_TEXT);
+    }
     pthread_once(&once, configure);
     if (sqlite3_open_v2(path, &db, flags | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_PRIVATECACHE, NULL) !=
         SQLITE_OK) {

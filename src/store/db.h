@@ -17,6 +17,13 @@ int db_open(const char *path, int flags, int cache_kib, struct sqlite3 **out,
 int db_open_waiting(const char *path, int flags, int cache_kib, int busy_ms, struct sqlite3 **out,
                     struct err *e) MUST_CHECK;
 
+/* Until db_unpin of the same pointer, this process opens no other file at the store's `path`, which
+ * is borrowed. Such a connection would not see this process's locks on the WAL's index. It would
+ * rebuild the index from whichever WAL has the name, and so hide commits from the open store. */
+struct os_file_id;
+void db_pin(const char *path, const struct os_file_id *id);
+void db_unpin(const char *path);
+
 /* A passive sqlite3_wal_checkpoint_v2 that sends its pages to the disk a few at a time, unless
  * *hurry is set. SQLite itself leaves them all to one sync, in the next checkpoint that reaches the
  * end of the WAL. */

@@ -9,6 +9,7 @@
 #include "store/account.h"
 #include "store/checkpoint.h"
 #include "store/db.h"
+#include "store/displaced.h"
 #include "store/persons/person_statements.h"
 #include "store/projects/control.h"
 #include "store/queue/event_row.h"
@@ -121,14 +122,13 @@ struct store {
     } files[2]; /* the database and its WAL */
     bool poisoned, no_space;
     bool displaced; /* poisoned only because one of them has lost its name */
+    enum { RESCUE_NONE, RESCUE_SAVED, RESCUE_FAILED } rescue; /* of a displaced database */
     char cause[200];
     int64_t schema_version;
 };
 
 /* Ends all writing until a restart; the first cause stays. */
 void store_poison(struct store *s, const char *cause);
-/* False, and the store is poisoned, if the next start would not find its open files. */
-bool store_check_files(struct store *s);
 /* Reads the instance's sums from project_counters: at open, and of what triggers count at ticks. */
 int store_read_sums(struct store *s, struct account_sums *out, struct err *e) MUST_CHECK;
 /* Submits the job that merges receipts, if it is due and not waiting already. */

@@ -205,6 +205,9 @@ static int identify_files(struct store *s, struct err *e)
         r = path_of(s->data, suffixes[i], &s->files[i].path, e);
         s->files[i].id = r == 0 ? os_file_id_of(s->files[i].path, -1) : s->files[i].id;
     }
+    if (r == 0) {
+        db_pin(s->files[0].path, &s->files[0].id);
+    }
     return r;
 }
 
@@ -244,6 +247,7 @@ static void release(struct store *s)
     }
     turn_log_close(s);
     sqlite3_close(s->db);
+    db_unpin(s->files[0].path);
     for (size_t i = 0; i < sizeof s->files / sizeof *s->files; i++) {
         free(s->files[i].path);
     }
@@ -355,6 +359,7 @@ int store_close(struct store *s, struct err *e)
     for (int i = 0; i <= STORE_BACKGROUND; i++) {
         ensure(TAILQ_EMPTY(&s->waiting[i]));
     }
+    store_check_files_at_close(s);
     /* A poisoned store is left as it is: a restart looks at the disk. But it would not find a
      * deleted WAL, and would apply this one to a database that has replaced ours. */
     if (!s->poisoned || s->displaced) {
@@ -379,21 +384,6 @@ void store_poison(struct store *s, const char *cause)
         log_line(LOG_ERROR, "store", "no further acknowledgement until a restart: %s", cause);
         metric_set(METRIC_STORE_POISONED, 1);
     }
-}
-
-bool store_check_files(struct store *s)
-{
-    static const char *const causes[] = {STORE_FILE OS_DISPLACED_TEXT,
-                                         STORE_FILE "-wal" OS_DISPLACED_TEXT};
-
-    for (size_t i = 0; i < sizeof s->files / sizeof *s->files; i++) {
-        if (os_is_displaced(s->files[i].path, &s->files[i].id)) {
-            s->displaced = s->displaced || !s->poisoned;
-            store_poison(s, causes[i]);
-            return false;
-        }
-    }
-    return true;
 }
 
 static void gauges(const struct store *s)
@@ -432,7 +422,7 @@ void store_tick(struct store *s)
     if (s->log.waiting) {
         return;
     }
-    if (!s->poisoned && store_check_files(s)) {
+    if (store_check_files(s)) {
         look_for_space(s);
         (void)account_measure_disk(s);
         allowance_tick(s);

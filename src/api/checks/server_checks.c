@@ -30,8 +30,8 @@ KIND(history_damaged, true, "The history is damaged",
      "Stop the server, run `tallyman verify`, and restore the file it names from a backup. "
      "In `tail.ndjson`, replace only the damaged lines: the backup lacks the later events.");
 KIND(store_poisoned, true, "A disk error or a displaced file has stopped writes",
-     "Check the disk with `dmesg`, or stop the server and put the file back. Restart the server, "
-     "then run `tallyman verify --chain`.");
+     "For a displaced file, take the step given here. Otherwise check the disk with `dmesg`. "
+     "Restart the server, then run `tallyman verify --chain`.");
 KIND(cluster_unavailable, true, "PostgreSQL confirms no writes, so nothing is served",
      "Start a primary and its synchronous replicas. Service resumes by itself.");
 KIND(cluster_failing, false, "This standby cannot use PostgreSQL",

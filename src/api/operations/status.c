@@ -18,6 +18,7 @@
 #include "history/journal/seal/seal.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
+#include "store/displaced.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/delivered.h"
@@ -488,6 +489,9 @@ static int show_status(struct call *call, struct err *e)
     jw_cstr(b, "version", m->version);
     jw_cstr(b, "revision", m->revision);
     jw_uint(b, "uptime_ms", (os_clock_mono_ns() - m->started_ns) / 1000000);
+    if (m->store != NULL) {
+        (void)store_check_files(m->store); /* a backup relies on it, and cannot wait for a tick */
+    }
     checks_server(m);
     put_problems(b);
     backup_record_report(m->data, b);

@@ -69,6 +69,7 @@ struct journal {
     int lock_fd;
     int groundhog_lock_fd; /* log/.lock, or -1 */
     struct os_file_id tail_id;
+    bool tail_unsaved; /* it has lost its name, and copying it failed */
 
     pthread_mutex_t lock;
     struct generation **generations; /* [lock] the last one is the tail */
@@ -150,8 +151,11 @@ static inline struct generation *journal_tail(struct journal *j)
 void journal_poison(struct journal *j, const char *cause);
 /* The same for damage found when opening: a restart will not help. */
 void journal_poison_damaged(struct journal *j, const char *cause);
-/* Poisons, and returns ERR_WRITER_POISONED, if the next start would not find the open tail. */
+/* If the next start would not find the open tail: saves a copy of it, poisons, and returns
+ * ERR_WRITER_POISONED. */
 int journal_check_tail(struct journal *j, struct err *e) MUST_CHECK;
+/* The same for a journal that is closing. It also repeats a copy that has failed. */
+void journal_check_tail_at_close(struct journal *j);
 /* Takes the result of reading a generation and returns it. ERR_CORRUPT is recorded for the status.
  * Any thread. */
 int journal_note_read(struct journal *j, uint32_t ordinal, int code);

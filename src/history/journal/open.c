@@ -369,6 +369,7 @@ int journal_close(struct journal *j, struct err *e)
     int r = 0;
     journal_rebuild_stop(j);
     sealer_stop(j);
+    journal_check_tail_at_close(j);
     /* Left with its padding, a damaged last group would be cut off as torn at the next start. */
     mutex_lock(&j->lock);
     bool writer_intact = !j->poisoned || j->poisoned_by_read;

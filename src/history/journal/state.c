@@ -43,17 +43,6 @@ void journal_poison_damaged(struct journal *j, const char *cause)
     poison(j, cause, true, false);
 }
 
-int journal_check_tail(struct journal *j, struct err *e)
-{
-    static const char cause[] = "tail.ndjson" OS_DISPLACED_TEXT;
-
-    if (!os_is_displaced(j->layout.tail, &j->tail_id)) {
-        return 0;
-    }
-    journal_poison(j, cause);
-    return err_set(e, ERR_WRITER_POISONED, "%s", cause);
-}
-
 void journal_set_no_space(struct journal *j, bool on, const char *cause)
 {
     mutex_lock(&j->lock);

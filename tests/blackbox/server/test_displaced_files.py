@@ -4,12 +4,13 @@ import json
 import os
 import shutil
 import sqlite3
+import subprocess
 import uuid
 
 import pytest
 from artifact_world import BODY, TUS
 from backup_kit import problems
-from conftest import batch, event, replay_all, verify
+from conftest import batch, event, replay_all, tallyman, verify
 from file_systems import mounts  # noqa: F401
 from mutation_client import Client
 from waiting import wait_for
@@ -76,20 +77,86 @@ def test_a_rotation_does_not_take_a_foreign_tail(make_server):
     assert not any((server.data / "journal/pending").iterdir())
 
 
-def test_an_idle_server_notices_and_continues_once_the_files_are_back(server):
+def refusal(server):
+    """What keeps a stopped server from starting. `verify` and `backup` must say the same."""
+    commands = ["verify"], ["backup", str(server.data.with_name("backup"))], ["serve", "--listen", "127.0.0.1:0"]
+    results = [tallyman(*words, "--data", str(server.data)) for words in commands]
+    assert all(result.returncode == 1 and CAUSE in result.stderr for result in results), results
+    return results[-1].stderr
+
+
+def take_step(server, message):
+    step = message.partition("run in the data directory: ")[2].splitlines()[0]
+    subprocess.run(step, shell=True, cwd=server.data, check=True)
+    return step
+
+
+@pytest.mark.parametrize("end, names", [
+    ("stop", ["tallyman.sqlite"]), ("kill", ["tallyman.sqlite"]), ("kill", ["tallyman.sqlite", "tallyman.sqlite-wal"])])
+def test_an_overwritten_database_loses_nothing(server, workdir, end, names):
+    client = Client(server)
+    acknowledged = {client.capture() for _ in range(5)}
+    for name in names:
+        shutil.copy(server.data / name, workdir / name)
+    acknowledged.add(client.capture())
+    for name in names:
+        (workdir / name).rename(server.data / name)
+    assert CAUSE in server.cli("backup", workdir / "backup", "--replace", check=1).stderr
+    assert capture(client) == 503
+    listed = server.cli("status", check=1).stdout
+    getattr(server, end)()
+    step = take_step(server, refusal(server))
+    assert step in server.log and step in " ".join(listed.split())
+    assert queued(server) == acknowledged and verify(server.data)["ok"]
+    server.start()
+    assert capture(client) == 200
+
+
+@pytest.mark.parametrize("noticed", [True, False], ids=["idle", "stopping"])
+def test_deleted_files_lose_nothing(server, noticed):
     first = Client(server).capture()
-    assert server.append(batch("a")).status == 200
-    paths = server.data / "tallyman.sqlite", server.data / "journal/tail.ndjson"
-    for path in paths:
-        replace(path)
-    wait_for(lambda: {("store_poisoned", "journal"), ("store_poisoned", "queue")} <= problems(server))
+    assert server.append(batch("a", event(payload={"text": "x" * 200_000}))).status == 200
+    for name in "tallyman.sqlite", "tallyman.sqlite-wal", "tallyman.sqlite-shm", "journal/tail.ndjson":
+        (server.data / name).unlink()
+    if noticed:
+        wait_for(lambda: server.log.count(".rescued") >= 2)
+        assert {("store_poisoned", "journal"), ("store_poisoned", "queue")} <= problems(server)
     server.stop()
-    for path in paths:
-        path.with_name("original").rename(path)
+    for _ in range(2):
+        take_step(server, refusal(server))
     server.start()
     assert server.append(batch("b")).status == 200 and len(replay_all(server)) == 2
     server.stop()
     assert queued(server) == {first} and verify(server.data)["ok"]
+
+
+@pytest.mark.privileged
+@pytest.mark.parametrize("freed", [True, False])
+def test_a_full_disk_delays_the_copy_until_the_stop(mounts, make_server, workdir, freed):  # noqa: F811
+    point = mounts.mount(workdir / "point", "tmpfs", "-t", "tmpfs", "-o", "size=200m")
+    server = make_server(name="point/data")
+    first = Client(server).capture()
+
+    def fill():
+        """The server would give up its reserve for the copy."""
+        reserve = server.data / "reserve"
+        for path in reserve.iterdir():
+            path.unlink(missing_ok=True)
+        subprocess.run(f"cat /dev/zero >>{point}/filler", shell=True, capture_output=True)
+        return all(path.stat().st_blocks < 100 for path in reserve.iterdir())
+
+    wait_for(fill)
+    (server.data / "tallyman.sqlite").unlink()
+    wait_for(lambda: "no space to save it. Free 1 MiB" in server.log)
+    if freed:
+        (point / "filler").unlink()
+    else:
+        server.kill()
+        assert "remove tallyman.sqlite.unsaved" in refusal(server)
+        return
+    server.stop()
+    take_step(server, refusal(server))
+    assert queued(server) == {first} and not (server.data / "tallyman.sqlite.unsaved").exists()
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
