@@ -5,7 +5,8 @@ import functools
 import http.server
 import threading
 
-from bench.workloads.survey.meter import BUILD, Minio, Site, shell, site
+from bench.workloads.survey.meter import BUILD, Site, shell, site
+from tests.blackbox.support.real_minio import Minio
 
 EVENTS = "FROM tallyman.events_v2 WHERE project = 'bench'"
 BROWSER = "JSONExtractString(properties, '$browser')"

@@ -10,7 +10,8 @@ import time
 from collections.abc import Iterator
 
 from bench.peers.peers import free_port, sync_count
-from bench.workloads.survey.meter import PROGRAM, Minio, Site, run, site
+from bench.workloads.survey.meter import PROGRAM, Site, run, site
+from tests.blackbox.support.real_minio import Minio
 
 FOR_S3 = 400
 DISTANT_FILES = 96
@@ -53,7 +54,7 @@ def measure_s3(s: Site) -> None:
 def count_syncs(s: Site, name: str, *arguments: str | pathlib.Path) -> None:
     summary = s.folder / "syncs"
     run("strace", "-fc", "--seccomp-bpf", "-e", "trace=fsync,fdatasync,syncfs", "-o", summary, PROGRAM, *arguments)
-    syncs: int = sync_count(summary.read_text())  # type: ignore[no-untyped-call]
+    syncs: int = sync_count(summary.read_text())
     print(f"survey {name} size={s.size} syncs_per_file={syncs / s.size:.2f}", flush=True)
 
 
@@ -92,7 +93,7 @@ def measure_round_trips(s: Site, port: int) -> None:
 
 
 def measure(minio: Minio, size: int) -> None:
-    port: int = free_port()  # type: ignore[no-untyped-call]
+    port: int = free_port()
     with site(minio, size, "--no-engine", listen=f"127.0.0.1:{port}") as s:
         source = make_files(s.folder / "scans", size)
         (s.folder / "destination").mkdir()

@@ -3,7 +3,8 @@
 import json
 import random
 
-from bench.workloads.survey.meter import Minio, shell, site
+from bench.workloads.survey.meter import shell, site
+from tests.blackbox.support.real_minio import Minio
 
 
 def measure(minio: Minio, size: int) -> None:

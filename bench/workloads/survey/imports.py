@@ -9,7 +9,8 @@ import urllib.parse
 from bench.peers.engine_server import request
 from bench.workloads.cost import BULK_INSERT, BULK_ROWS, BULK_TABLE
 from bench.workloads.import_events import exported_event, write_export
-from bench.workloads.survey.meter import Minio, Site, site
+from bench.workloads.survey.meter import Site, site
+from tests.blackbox.support.real_minio import Minio
 
 # In `persons`, every event also states its person, as in PostHog's export with persons.
 FORMATS = "persons", "lines", "gzip", "posthog_csv", "any_csv", "umami", "mixpanel", "amplitude"

@@ -35,8 +35,8 @@ PUBLIC_TOKEN = (
     listed("GET POST", "/batch /capture /e /engage /i/v0/e /track")
     | listed("POST",
              "/i/v0/ai /i/v0/ai/batch /i/v1/ai/events /i/v1/analytics/events /beacon/v1/batch /v1/batch/v1/batch "
-                     "/v1/import /v1/batch /v1/b /v1/alias /v1/a /v1/group /v1/g /v1/identify /v1/i /v1/page /v1/p "
-                     "/v1/screen /v1/s /v1/track /v1/t"))
+             "/v1/import /v1/batch /v1/b /v1/alias /v1/a /v1/group /v1/g /v1/identify /v1/i /v1/page /v1/p "
+             "/v1/screen /v1/s /v1/track /v1/t"))
 # MCP's tools are operations, with their own checks.
 ANY_KEY = listed("GET", "/api/v1/session") | listed("POST", "/mcp")
 VIEWER = ANY_KEY | {f"POST /api/v1/projects/*/{report}" for report in ("traffic", "trend", "funnel", "retention")}

@@ -40,7 +40,8 @@ def test_they_share_one_sync_whose_failure_is_not_lost(make_server, workdir):
     assert check_syncs(calls, commit) < 1.5 * FILES
 
     def restore(*injects):
-        command = [*wrapper(trace, *injects, calls=CALLS, text=300), BINARY, "restore", place, "--data", workdir / "new"]
+        command = [*wrapper(trace, *injects, calls=CALLS, text=300), BINARY, "restore", place, "--data",
+                   workdir / "new"]
         return subprocess.run(command, capture_output=True, timeout=HANG_SECONDS).returncode
 
     assert restore(failing) == 1 and (workdir / "new/restoring").exists()

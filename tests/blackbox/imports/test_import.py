@@ -82,7 +82,8 @@ def test_an_unreadable_file_does_not_stop_the_others(shared, workdir):
     totals, messages = run(shared.server, shared.project(), *(workdir / name for name in [*files, "absent"]),
                            SAMPLES[0], check=1)
     assert totals == (4, 0, 0)
-    assert all(word in messages for word in ("gzip data is truncated", "gzip data is damaged", "list is truncated", "absent")), messages
+    causes = "gzip data is truncated", "gzip data is damaged", "list is truncated", "absent"
+    assert all(cause in messages for cause in causes), messages
 
 
 def test_archives_and_tables_are_named_instead_of_being_read_as_lines(shared, workdir):
