@@ -44,7 +44,9 @@
 #include "os/identity.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
+#include "store/projects/project_deletion.h"
 #include "store/store.h"
+#include "store/verify/verify_internal.h"
 #include "term/output.h"
 #include "term/pause.h"
 #include "term/version.h"
@@ -340,6 +342,27 @@ static int check_files(struct backup *b, struct err *e)
     return r;
 }
 
+/* The backup is committed, so a failure here costs only the note. */
+static void note_unfinished_erasures(const struct backup *b)
+{
+    static const char sql[] =
+        "SELECT count(*) FROM user_erasures WHERE finished_ms = 0 AND " PROJECT_IS_LIVE("project");
+    char path[BACKUP_FULL_MAX];
+    struct sqlite3 *db = NULL;
+    struct err ignored = {0};
+    int64_t count = 0;
+
+    if (backup_join(path, b->tree, STORE_FILE, NULL) == 0 &&
+        verify_open_read_only(path, STORE_FILE, &db, &ignored) == 0 &&
+        db_number(db, sql, 0, &count, &ignored) == 0 && count != 0) {
+        output_error("backup",
+                     "unfinished erasures: %lld. This backup can hold those users' data, even if "
+                     "they are hidden; see `tallyman person erasures PROJECT`",
+                     (long long)count);
+    }
+    (void)sqlite3_close(db);
+}
+
 int backup_run(struct backup *b, const char *data, const char *dir,
                const struct client_target *target, const struct backup_options *options,
                struct err *e)
@@ -397,6 +420,7 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     }
     if (r == 0) {
         backup_remove_mark(b);
+        note_unfinished_erasures(b);
     } else {
         backup_give_up(b);
     }

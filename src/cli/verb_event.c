@@ -11,6 +11,7 @@
 #include "os/os.h"
 #include "os/text_file.h"
 #include "term/pause.h"
+#include "json/write.h"
 
 #define POLL_MS        100
 #define LIST_BYTES_MAX (16u << 20)
@@ -19,6 +20,7 @@
 struct erasure {
     const char *user;
     char id[32];
+    bool matched; /* known once it is hidden */
 };
 
 /* The erasures of one command. Those before each position have got that far. */
@@ -26,9 +28,11 @@ struct batch {
     struct command *c;
     struct erasure *erasures;
     size_t count, requested, hidden;
+    size_t matched;                /* of those that are hidden */
     struct client_answer accepted; /* the response to the latest request */
     struct buf left;               /* the distinct places that the reports leave, as JSON objects */
     char step[32], waiting_for[200]; /* as last seen, so that shared news is printed once */
+    bool printed_note;
 };
 
 static uint64_t number(struct slice object, const char *name)
@@ -41,6 +45,11 @@ static uint64_t number(struct slice object, const char *name)
 static bool has_state(struct slice body, const char *state)
 {
     return slice_eq(api_text(body, "state"), slice_cstr(state));
+}
+
+static bool is_true(struct slice body, const char *name)
+{
+    return slice_eq(api_text(body, name), SLICE("true"));
 }
 
 static bool is_hidden(struct slice body)
@@ -71,6 +80,11 @@ static bool note_progress(struct batch *b, struct slice body, uint64_t *deleted)
     if (waiting_for[0] != '\0' && strcmp(waiting_for, b->waiting_for) != 0) {
         output_error(verb, "waiting: %s", waiting_for);
     }
+    struct slice note = api_text(body, "note");
+    if (note.len != 0 && !b->printed_note && b->hidden == b->count) {
+        output_error(verb, "%.*s", (int)note.len, note.ptr);
+        b->printed_note = true;
+    }
     memcpy(b->step, step, sizeof step);
     memcpy(b->waiting_for, waiting_for, sizeof waiting_for);
     return moved || grew || (rewriting && waiting_for[0] == '\0');
@@ -86,8 +100,8 @@ static int follow(struct batch *b, size_t index, struct client_answer *report)
     bool hiding = index == b->hidden;
     uint64_t patience_ns = (c->target.timeout_s + MIN(b->count - 1, UNHIDDEN_MAX)) * NS_PER_S;
     uint64_t deadline_ns = os_clock_mono_ns() + patience_ns, deleted = 0;
-    const char *state =
-        hiding ? "the erasure is incomplete" : "the user is hidden, but the bytes remain";
+    const char *state = b->erasures[index].matched ? "the user is hidden, but the bytes remain"
+                                                   : "the erasure is incomplete";
     int code;
 
     *command_value(&get, "id") = *command_value(c, "id");
@@ -139,7 +153,83 @@ static void print_counts(struct slice body)
                   (unsigned long long)number(body, "ids"));
 }
 
-/* The reports of many erasures are nearly the same, so only what they leave is printed, once. */
+/* As a JSON string, which shows the quotes and spaces that a list may have added to an ID. */
+static const char *quote_user(struct buf *out, const char *user)
+{
+    json_put_string(out, slice_cstr(user));
+    buf_put_char(out, '\0');
+    if (out->failed) {
+        return "?";
+    }
+    output_mask_controls(out->ptr, out->len - 1);
+    return out->ptr;
+}
+
+static void print_result_line(const struct erasure *x, struct slice body)
+{
+    struct buf user = {0};
+
+    output_printf("%s: ", quote_user(&user, x->user));
+    if (x->matched) {
+        output_printf("events deleted: %llu, rejected events removed: %llu",
+                      (unsigned long long)number(body, "deleted"),
+                      (unsigned long long)number(body, "rejected_removed"));
+    } else {
+        output_printf("matched nothing");
+    }
+    output_printf(" (erasure %s)\n", x->id);
+    buf_free(&user);
+}
+
+static void name_unmatched(const struct batch *b)
+{
+    for (size_t i = 0; i < b->count; i++) {
+        if (!b->erasures[i].matched) {
+            struct buf user = {0};
+
+            output_error(b->c->target.verb,
+                         "nothing matches %s: no events have this ID, and no profile",
+                         quote_user(&user, b->erasures[i].user));
+            buf_free(&user);
+        }
+    }
+}
+
+/* An ID that matches nothing is no failure: an erasure may be repeated, or precede an import. */
+static void announce_hidden(const struct batch *b, bool physical)
+{
+    const char *verb = b->c->target.verb;
+    char subject[80] = "the user is";
+
+    if (b->matched < b->count) {
+        name_unmatched(b);
+        output_error(verb,
+                     "such an ID hides nobody. Unless the user is already erased, find their "
+                     "distinct ID with `tallyman person search %s TEXT`. Quotes, spaces and commas "
+                     "count as part of an ID",
+                     *command_value(b->c, "id"));
+    }
+    if (!physical) {
+        return;
+    }
+    if (b->matched == 0) {
+        output_error(verb, "the server still removes the bytes of earlier deletions. That can take "
+                           "minutes, and goes on if you stop this command");
+        return;
+    }
+    if (b->count > 1) {
+        (void)snprintf(subject, sizeof subject, "%zu of %zu users %s", b->matched, b->count,
+                       b->matched == 1 ? "is" : "are");
+    }
+    output_error(verb,
+                 "%s hidden from all queries. Removing the bytes can take minutes, and goes on if "
+                 "you stop this command. A backup that starts before the erasure is done can still "
+                 "hold their data",
+                 subject);
+}
+
+/* The reports of many erasures are nearly the same, so only what they leave is printed, once.
+ * The same goes for one that matched nothing, and so has removed nothing of its user. */
 static void collect_places(struct batch *b, struct slice report)
 {
     struct json_iter it = json_iter_array(api_text(report, "places"));
@@ -195,12 +285,11 @@ static int await_hidden(struct batch *b)
     if (code != EXIT_DONE) {
         return code;
     }
-    if (++b->hidden == b->count &&
-        slice_eq(api_text(buf_slice(&report.body), "physical"), SLICE("true"))) {
-        output_error(b->c->target.verb,
-                     "%s hidden from all queries. Removing the bytes can take minutes, and goes "
-                     "on if you stop this command",
-                     b->count == 1 ? "the user is" : "all the users are");
+    struct slice body = buf_slice(&report.body);
+    b->erasures[b->hidden].matched = is_true(body, "matched");
+    b->matched += b->erasures[b->hidden].matched;
+    if (++b->hidden == b->count) {
+        announce_hidden(b, is_true(body, "physical"));
     }
     client_answer_free(&report);
     return EXIT_DONE;
@@ -218,19 +307,16 @@ static int await_report(struct batch *b, size_t index)
     struct slice body = buf_slice(&report.body);
     if (c->json) {
         api_print_json(NULL, body);
+    } else if (b->count > 1) {
+        print_result_line(&b->erasures[index], body);
+        collect_places(b, body);
     } else {
         print_counts(body);
-        if (b->count > 1) {
+        if (b->matched == 0) {
             collect_places(b, body);
         } else if (!print_places(api_text(body, "places"))) {
             code = command_fail(c, EXIT_FAILED, "the server's response is malformed");
         }
-    }
-    if (number(body, "deleted") == 0) {
-        output_error(c->target.verb,
-                     "no events have this ID: \"%.200s\"; if you expected some, find the user's "
-                     "distinct ID with `tallyman person search`",
-                     b->erasures[index].user);
     }
     name_other_ids(c, body,
                    b->count == 1 ? api_text(buf_slice(&b->accepted.body), "other_ids") : SLICE(""));
@@ -263,7 +349,42 @@ static int erase_batch(struct batch *b)
             code = command_fail(b->c, EXIT_FAILED, "the server's response is malformed");
         }
     }
+    if (code == EXIT_DONE && b->count > 1) {
+        output_error(b->c->target.verb, "users erased: %zu of %zu; IDs that matched nothing: %zu",
+                     b->matched, b->count, b->count - b->matched);
+        name_unmatched(b);
+    }
     return code;
+}
+
+static int by_position(const void *left, const void *right)
+{
+    const struct erasure *a = left, *b = right;
+
+    return (a->user > b->user) - (a->user < b->user);
+}
+
+static int by_user(const void *left, const void *right)
+{
+    const struct erasure *a = left, *b = right;
+    int order = strcmp(a->user, b->user);
+
+    return order != 0 ? order : by_position(a, b);
+}
+
+/* Keeps the first of each user, in their order. The texts are all in one buffer. */
+static void drop_duplicates(struct batch *b)
+{
+    size_t kept = 1;
+
+    qsort(b->erasures, b->count, sizeof *b->erasures, by_user);
+    for (size_t i = 1; i < b->count; i++) {
+        if (strcmp(b->erasures[i].user, b->erasures[kept - 1].user) != 0) {
+            b->erasures[kept++] = b->erasures[i];
+        }
+    }
+    b->count = kept;
+    qsort(b->erasures, b->count, sizeof *b->erasures, by_position);
 }
 
 /* `users` has the text of each, followed by a NUL. */
@@ -285,6 +406,7 @@ static int erase_all(struct command *c, const struct buf *users)
     for (size_t i = 0; i < b.count; i++, user += strlen(user) + 1) {
         b.erasures[i].user = user;
     }
+    drop_duplicates(&b);
     int code = erase_batch(&b);
     client_answer_free(&b.accepted);
     buf_free(&b.left);

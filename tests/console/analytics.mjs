@@ -293,6 +293,9 @@ export function analyticsTests() {
     assert.deepEqual(await server.query("SELECT uuid FROM events WHERE distinct_id IN ('ann', 'device-1')", 'site'), []);
     await follow('Persons');
     await see('Erasure 1');
+    await server.cli('person', 'erase', 'site', 'nobody', '--no-physical', '--yes');
+    await open('projects/site/persons?erasure=2');
+    await see('this erasure hides nobody');
   });
 
   test('the reports share the period, and each keeps its choices', async () => {

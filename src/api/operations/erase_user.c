@@ -155,6 +155,13 @@ static int wake(struct call *call, struct err *e)
 
 /* ---- reading ---- */
 
+static bool has_matched(const struct user_erasure *x)
+{
+    return x->count[ERASED_QUEUED] != 0 || x->count[ERASED_DELIVERED] != 0 ||
+           x->count[ERASED_REJECTED] != 0 || x->count[ERASED_PROFILES] != 0 ||
+           x->count[ERASED_REFUSALS] != 0;
+}
+
 static int put_report(void *ctx, const struct user_erasure *x, struct slice places, struct err *e)
 {
     struct call *call = ctx;
@@ -163,6 +170,12 @@ static int put_report(void *ctx, const struct user_erasure *x, struct slice plac
     if (x->id == call_input(call, "erasure_id")->number) {
         *(bool *)call->state = true;
         put_erasure(call->out, x);
+        jw_bool(call->out, "matched", has_matched(x));
+        if (x->step == ERASURE_LIFETIME) {
+            jw_cstr(call->out, "note",
+                    "ClickHouse keeps the replaced parts for about eight minutes by default; the "
+                    "erasure is done when they are gone");
+        }
         jw_raw(call->out, "places", places);
     }
     return 1;
@@ -257,6 +270,8 @@ static const struct field get_input[] = {PATH_FIELD(ID, "erasure_id", "The erasu
 
 static const struct field get_output[] = {
     ERASURE_FIELDS,
+    FIELD(BOOL, "matched", "Whether it has found an event, a profile or a rejected entry so far"),
+    FIELD(TEXT, "note", "Why the step takes minutes, on an external ClickHouse", .optional = true),
     FIELD(OBJECTS, "places", "The report; empty until it is done", .members = place),
     {0}};
 

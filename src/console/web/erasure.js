@@ -67,33 +67,40 @@ export function erasePerson(project, person, name) {
   );
 }
 
+/** What an erasure has achieved, once its searches have ended. @param {Json} erasure */
+function outcome({ matched, state }) {
+  if (!matched) {
+    return 'No events and no profile matched this ID, so this erasure hides nobody. Unless the person is already erased, search for them under Persons.';
+  }
+  return state === 'done'
+    ? 'The person is hidden from all queries.'
+    : 'The person is hidden from all queries. You can close this page: the server goes on to remove the bytes, which can take minutes. A backup that starts before the erasure is done can still hold their data.';
+}
+
 /** @param {AbortSignal} signal @param {string} project @param {string} id */
 export const erasureReport = (signal, project, id) =>
   live(signal, async (current) => {
     const erasure = await api(`${erasuresPath(project)}/${encodeURIComponent(id)}`, {
       signal: current,
     });
+    const places = erasure.places.filter(
+      (/** @type {Json} */ { state }) => erasure.matched || state === 'kept' || state === 'pending',
+    );
     return card(
       { title: `Erasure ${erasure.erasure_id}`, actions: stateBadge(erasure) },
       div(
         'padded',
-        HIDDEN_STEPS.includes(erasure.step) &&
-          h(
-            'p',
-            { role: 'status' },
-            'The person is hidden from all queries.',
-            erasure.state !== 'done' &&
-              ' You can close this page: the server goes on to remove the bytes, which can take minutes.',
-          ),
+        HIDDEN_STEPS.includes(erasure.step) && h('p', { role: 'status' }, outcome(erasure)),
         facts({
           Step: erasure.state !== 'done' && words(erasure.step),
           'Waiting for': erasure.waiting_for,
+          Note: erasure.note,
           Deleted: `${count(erasure.deleted, 'event')} of ${count(erasure.ids, 'ID')}`,
           Requested: [time(erasure.requested_at), ` by ${erasure.actor}`],
           Reason: erasure.reason,
         }),
       ),
-      erasure.places.length > 0 &&
+      places.length > 0 &&
         table(
           [
             ['Place', (row) => words(row.place)],
@@ -101,7 +108,7 @@ export const erasureReport = (signal, project, id) =>
             ['Items', (row) => 'count' in row && number(row.count), 'number'],
             ['Details', (row) => row.detail],
           ],
-          erasure.places,
+          places,
         ),
     );
   });

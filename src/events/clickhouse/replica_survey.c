@@ -47,8 +47,12 @@ static const char *const tables[] = {EVENTS_TABLE, PERSONS_TABLE, PERSON_IDS_TAB
 static const struct problem_kind incomplete = {
     .code = "clickhouse_degraded",
     .title = "A ClickHouse replica lacks replicated tables",
-    .remedy = "Take it out of the load balancer, drop its unreplicated tables, and run the output "
-              "of `tallyman clickhouse ddl`. See docs/operations/clickhouse-replicas.md."};
+    .remedy = "Take it out of the load balancer. If it has lost its data, run `SYSTEM DROP REPLICA "
+              "'NAME' FROM DATABASE tallyman` on another replica, with your database's name. Drop "
+              "any unreplicated tables on it alone, but rename an events_v2 that has rows. Then "
+              "run the output of `tallyman clickhouse ddl --cluster CLUSTER`, and put it back "
+              "after `SYSTEM SYNC REPLICA` of each table. See "
+              "docs/operations/clickhouse-replicas.md."};
 
 /* Of each shard's servers, for all threads. */
 static struct survey {

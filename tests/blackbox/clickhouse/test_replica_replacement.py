@@ -64,6 +64,7 @@ def test_an_empty_replica_is_named_and_gets_no_table_until_it_is_replaced(make_s
     send_some()
     wait_for(lambda: f"replica {new.name} lacks events_v2, persons_v1, person_ids_v1, sessions_v1" in finding(site),
              site.problems)
+    assert "SYSTEM DROP REPLICA 'NAME' FROM DATABASE tallyman" in site.request("GET", "/api/v1/status").body.decode()
     with replicas.only(new):
         users.append("queued")
         site.send(visit("queued"))

@@ -77,12 +77,49 @@ def test_a_list_of_users_shares_a_pass(client):
     assert "add --yes" in erase("-", input="ann\n", check=2).stderr
     shown = erase("ann", "bob", check=2).stderr
     assert 'events of "ann"' in shown and 'events of "bob"' in shown and len(client.users()) == 5
-    done = erase("ann", "bob", "-", "--yes", input="\ufeffcat\r\n\r\nnobody\r\nZoë Z", check=0)
-    assert (stored(client), passes(client)) == (["eve"], [5])
-    assert re.findall(r"events deleted: (\d)", done.stdout) == ["1", "1", "1", "0", "1"]
-    assert done.stdout.count("local_backups") == 1 and 'no events have this ID: "nobody"' in done.stderr
+    done = erase("ann", "bob", "-", "--yes", input='\ufeffcat\r\n\r\n"eve"\r\nann\r\neve \r\nZoë Z', check=0)
+    assert (stored(client), passes(client)) == (["eve"], [6])
+    erased = "events deleted: 1, rejected events removed: 0"
+    assert re.findall(r"(.*) \(erasure \d+\)", done.stdout) == [
+        f'"ann": {erased}', f'"bob": {erased}', f'"cat": {erased}', r'"\"eve\"": matched nothing',
+        '"eve ": matched nothing', f'"Zoë Z": {erased}']
+    said = [line.split(": ")[1] for line in done.stderr.splitlines()]
+    unmatched = [r'nothing matches "\"eve\""', 'nothing matches "eve "']
+    assert said[:2] == unmatched and said[-3:] == ["users erased", *unmatched]
+    assert "4 of 6 users are hidden" in done.stderr and "4 of 6; IDs that matched nothing: 2" in done.stderr
+    assert done.stdout.count("local_backups") == 1
     refused = erase(client.person_id("eve"), "no-uuid", "--by", "person_id", "--yes", check=1).stderr
     assert 'the first 1 of 2 users; "no-uuid"' in refused
+
+
+def test_an_id_that_matches_nothing_is_not_called_hidden(client):
+    assert client.erase_user("ann")["matched"]
+    for user in "bob@example.com", "ann":
+        done = client.cli("erase", user, "--yes", check=0)
+        assert f'nothing matches "{user}"' in done.stderr.splitlines()[0]
+        assert f"person search {client.name}" in done.stderr and "hidden" not in done.stderr
+        assert "events deleted: 0" in done.stdout and "local_backups" in done.stdout
+        assert not re.search(r"^\w+ +removed", done.stdout, re.MULTILINE)
+    assert "ann" not in stored(client) and not client.erase_user("ann")["matched"]
+
+
+def test_a_profile_without_events_is_a_match(client):
+    uuid, = (row["uuid"] for row in client.rows("uuid, distinct_id") if row["distinct_id"] == "ann")
+    client.server.cli("event", "delete", client.name, uuid, "--expected-revision", "0", "--yes", check=0)
+    client.server.settle()
+    report = client.erase_user("ann")
+    assert (report["deleted"], report["matched"]) == (0, True)
+
+
+def test_a_backup_mentions_an_unfinished_erasure(client, outside, tmp_path):
+    outside.may_merge.clear()
+    erasure = client.start("ann", physical=True)
+    assert outside.merging.wait(HANG_SECONDS)
+    assert "unfinished erasures: 1" in client.server.cli("backup", tmp_path / "backup", check=0).stderr
+    outside.may_merge.set()
+    client.wait(erasure)
+    assert "erasures" not in client.server.cli("backup", tmp_path / "backup", check=0).stderr
+    assert "A backup that starts before the erasure is done" in client.cli("erase", "bob", "--yes").stderr
 
 
 def test_users_are_hidden_during_a_pass_and_get_the_next_one(client, outside):
@@ -128,10 +165,12 @@ def test_replaced_parts_hold_up_neither_other_passes_nor_wait(client, outside, c
     client.server.start()
     client.server.settle()
     assert [client.show(first)["step"], other.show(second)["step"]] == ["replaced_parts"] * 2
+    assert "about eight minutes" in client.cli("erasure", first["erasure_id"]).stdout
     for table in "events_v2", "persons_v1", "person_ids_v1":
         clickhouse.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1")
     for report in client.wait(first), other.wait(second):
         assert "sqlite_free_space" in places(report, "removed") and "sqlite_fragments" not in places(report, "kept")
+        assert "note" not in report
 
 
 @pytest.mark.slow
