@@ -1,6 +1,7 @@
 /* Sizes and durations share one grammar. All arithmetic is in integers and checked for overflow. */
 #include "base/units.h"
 
+#include <stdio.h>
 #include <strings.h>
 
 #define MILLISECOND  UINT64_C(1000000)
@@ -118,4 +119,21 @@ bool units_parse_duration(struct slice text, uint64_t default_unit_ms, uint64_t 
         (void)take_span(&text, " ", true);
     }
     return false;
+}
+
+const char *units_name_span(uint64_t seconds, char out[UNITS_SPAN_SIZE])
+{
+    static const struct {
+        uint64_t seconds;
+        const char *name;
+    } spans[] = {{86400, "day"}, {3600, "hour"}, {60, "minute"}, {1, "second"}};
+    size_t i = 0;
+
+    while (seconds % spans[i].seconds != 0) {
+        i++;
+    }
+    (void)snprintf(out, UNITS_SPAN_SIZE, "%llu %s%s",
+                   (unsigned long long)(seconds / spans[i].seconds), spans[i].name,
+                   seconds == spans[i].seconds ? "" : "s");
+    return out;
 }

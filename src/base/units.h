@@ -14,4 +14,8 @@ bool units_parse_size(struct slice text, uint64_t *bytes);
  * number without a unit is multiplied by default_unit_ms, or refused if that is 0. */
 bool units_parse_duration(struct slice text, uint64_t default_unit_ms, uint64_t *ms);
 
+#define UNITS_SPAN_SIZE 32
+/* Writes a time in the largest unit that divides it, such as "14 days", and returns out. */
+const char *units_name_span(uint64_t seconds, char out[UNITS_SPAN_SIZE]);
+
 #endif

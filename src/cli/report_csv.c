@@ -1,5 +1,4 @@
-/* A report's tables are the lists of its response. Traffic also has the series of its two periods,
- * and their totals. */
+/* The columns are the API's fields, with their names and meanings. */
 #include "cli/report_csv.h"
 
 #include "base/spreadsheet.h"
@@ -79,71 +78,22 @@ static void put_line(struct buf *csv, const struct field *columns, size_t number
     }
 }
 
-static void put_table(struct buf *csv, const struct field *f, struct slice body)
+int report_csv_print(const struct command *c, const struct report_table *table, bool spreadsheet)
 {
-    if (f->type == FIELD_OBJECT) { /* a period stands for its series */
-        body = api_text(body, f->name);
-        f = f->members;
-        while (f->type != FIELD_OBJECTS) {
-            f++;
-        }
-    }
-    struct json_iter it = json_iter_array(api_text(body, f->name));
-    size_t numbers = count_numbers(f->members, api_text(body, f->name));
-
-    put_line(csv, f->members, numbers, NULL);
-    for (struct slice row; json_next_element(&it, &row);) {
-        put_line(csv, f->members, numbers, &row);
-    }
-    csv->failed |= it.bad;
-}
-
-/* If there is no such table, writes the names of all and returns false. */
-static bool put_named_table(struct buf *csv, const struct field *tables, struct slice body,
-                            const char *name)
-{
-    bool has_periods = tables->type == FIELD_OBJECT;
-
-    if (has_periods && strcmp(name, "totals") == 0) {
-        put_line(csv, tables->members, 0, NULL);
-        for (const struct field *f = tables; f->type == FIELD_OBJECT; f++) {
-            struct slice period = api_text(body, f->name);
-
-            put_line(csv, f->members, 0, &period);
-        }
-        return true;
-    }
-    buf_put_cstr(csv, has_periods ? "totals" : "");
-    for (const struct field *f = tables; f->members != NULL; f++) {
-        struct slice table;
-
-        if (has_periods && !json_member(body, slice_cstr(f->name), &table)) {
-            continue; /* the request's `lists` left it out */
-        }
-        if (strcmp(f->name, name) == 0) {
-            buf_clear(csv);
-            put_table(csv, f, body);
-            return true;
-        }
-        buf_printf(csv, "%s%s", csv->len != 0 ? ", " : "", f->name);
-    }
-    return false;
-}
-
-int report_csv_print(const struct command *c, const struct field *tables, struct slice body,
-                     const char *table, bool spreadsheet)
-{
+    struct json_iter it = json_iter_array(buf_slice(&table->rows));
+    size_t numbers = count_numbers(table->columns, buf_slice(&table->rows));
     struct buf csv = {0}, safe = {0};
-    bool found = put_named_table(&csv, tables, body, table != NULL ? table : tables->name);
     int code = EXIT_DONE;
 
+    put_line(&csv, table->columns, numbers, NULL);
+    for (struct slice row; json_next_element(&it, &row);) {
+        put_line(&csv, table->columns, numbers, &row);
+    }
     if (spreadsheet) {
         spreadsheet_from_csv(&safe, buf_slice(&csv));
     }
-    if (csv.failed || safe.failed) {
+    if (it.bad || csv.failed || safe.failed) {
         code = command_fail(c, EXIT_FAILED, "the server's response is malformed or too large");
-    } else if (!found) {
-        code = command_fail(c, EXIT_USAGE, "--table: this report has %.*s", (int)csv.len, csv.ptr);
     } else {
         query_print_csv(c, buf_slice(spreadsheet ? &safe : &csv));
     }

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/units.h"
 #include "cli/command.h"
 
 #define LIMIT_ADVICE "limit can be up to 100"
@@ -80,6 +81,33 @@ static void warn_of_exclusions(struct slice body)
     }
     if (excluded[0] != '\0') {
         output_error("analyze", "the project's exclusions apply: %s", excluded);
+    }
+}
+
+void report_explain_funnel(struct slice body, bool is_saved, bool as_csv)
+{
+    struct slice value, row;
+    char window[UNITS_SPAN_SIZE];
+    uint64_t seconds;
+    double open = 0;
+
+    if (!find(body, "window_seconds", JSON_NUMBER, &value) || !json_u64(value, &seconds)) {
+        return;
+    }
+    output_error("analyze",
+                 "a step counts only within %s of the first; %s changes this window (30 days are "
+                 "2592000)",
+                 units_name_span(seconds, window),
+                 is_saved ? "window_seconds in the saved request" : "--window-seconds");
+    struct json_iter rows =
+        json_iter_array(find(body, "steps", JSON_ARRAY, &value) ? value : SLICE("[]"));
+    while (json_next_element(&rows, &row)) {
+        open += number_or(row, "open", 0);
+    }
+    if (open > 0) {
+        output_error("analyze", "the open can still convert; %s",
+                     as_csv ? "as in the API, the column dropped includes them"
+                            : "DROPPED leaves them out");
     }
 }
 

@@ -28,7 +28,8 @@ static bool print_list(const struct field *members, struct slice rows, const cha
 
     members += heading == NULL;
     for (; members->name != NULL && count + 1 < sizeof columns / sizeof *columns; members++) {
-        if (members->type != FIELD_TEXTS || !is_unused(members, rows)) {
+        if (members->type != FIELD_OBJECTS &&
+            (members->type != FIELD_TEXTS || !is_unused(members, rows))) {
             columns[count++] = *members;
         }
     }
@@ -60,27 +61,58 @@ static bool print_with_rest(const struct field *members, struct slice totals, st
     return ok;
 }
 
+/* The API's `dropped` includes `open`. The table leaves them out, as --dropped and the console do. */
+static bool print_steps(const struct field *members, struct slice steps, const char *heading)
+{
+    struct json_iter it = json_iter_array(steps);
+    const char *copied = steps.ptr;
+    struct buf rows = {0};
+
+    for (struct slice row, value; json_next_element(&it, &row);) {
+        uint64_t open, dropped;
+
+        if (json_member(row, SLICE("open"), &value) && json_u64(value, &open) &&
+            json_member(row, SLICE("dropped"), &value) && json_u64(value, &dropped)) {
+            buf_put(&rows, copied, (size_t)(value.ptr - copied));
+            buf_printf(&rows, "%llu", (unsigned long long)(dropped - open));
+            copied = value.ptr + value.len;
+        }
+    }
+    buf_put(&rows, copied, (size_t)(steps.ptr + steps.len - copied));
+    bool ok = !rows.failed && print_list(members, buf_slice(&rows), heading);
+    buf_free(&rows);
+    return ok;
+}
+
+/* Prints the table `name` of the response `body`. */
+static bool print_table(const char *name, const struct field *members, struct slice rows,
+                        struct slice body)
+{
+    struct slice rest = api_text(body, "rest"), row, value;
+    struct json_iter it = json_iter_array(rows);
+    bool broken_down = json_next_element(&it, &row) && json_member(row, SLICE("value"), &value) &&
+                       json_type_of(value) != JSON_NULL;
+    bool shows_first = broken_down || strcmp(members->name, "value") != 0;
+    const char *heading = shows_first ? members->name : NULL;
+
+    if (strcmp(name, "steps") == 0) {
+        return print_steps(members, rows, heading);
+    }
+    /* In a pipe, a script would take that row for a value. */
+    if (strcmp(name, "totals") == 0 && broken_down && slice_starts(rest, SLICE("{")) &&
+        output_is_terminal(1)) {
+        return print_with_rest(members, rows, rest);
+    }
+    return print_list(members, rows, heading);
+}
+
 static bool print_analysis(const struct operation *report, struct slice body)
 {
-    const struct field *first = report->output;
-    struct slice rest = api_text(body, "rest");
-    /* In a pipe, a script would take that row for a value. */
-    bool shows_rest = slice_starts(rest, SLICE("{")) && output_is_terminal(1);
     bool ok = true;
 
-    for (const struct field *list = first; ok && list->type == FIELD_OBJECTS; list++) {
-        struct slice rows = api_text(body, list->name), row, value;
-        struct json_iter it = json_iter_array(rows);
-        bool broken_down = json_next_element(&it, &row) &&
-                           json_member(row, SLICE("value"), &value) &&
-                           json_type_of(value) != JSON_NULL;
-
-        output_put(list != first ? SLICE("\n") : SLICE(""));
-        if (shows_rest && broken_down && list != first) {
-            ok = print_with_rest(list->members, rows, rest);
-        } else {
-            ok = print_list(list->members, rows, broken_down ? "value" : NULL);
-        }
+    for (const struct field *list = report->output; ok && list->type == FIELD_OBJECTS; list++) {
+        output_put(list != report->output ? SLICE("\n") : SLICE(""));
+        ok = print_table(list->name, list->members, api_text(body, list->name), body);
     }
     return ok;
 }
@@ -114,7 +146,7 @@ static const char *format = "table", *table;
 static const struct arg_option format_options[] = {
     {"format", ARG_TEXT, &format, .value = "FORMAT", .help = "table, json, csv or spreadsheet"},
     {"table", ARG_TEXT, &table, .value = "NAME",
-     .help = "The table to print as CSV, such as totals or pages; the default is current for "
+     .help = "Print only this table, such as totals or pages; for CSV, the default is current for "
              "traffic, points for a trend, steps for a funnel and cohorts for retention"},
     {0}};
 
@@ -157,10 +189,10 @@ static int print_report(struct command *c, struct slice body, bool as_csv)
 {
     const struct operation *report = c->op;
     struct buf cut_lists = {0};
-    bool ok = true;
+    bool is_saved = strcmp(report->id, "run-saved-report") == 0, ok = true;
     int code = EXIT_DONE;
 
-    if (strcmp(report->id, "run-saved-report") == 0) {
+    if (is_saved) {
         struct slice kind = api_text(body, "kind");
         char id[COMMAND_NAME_SIZE];
 
@@ -170,9 +202,16 @@ static int print_report(struct command *c, struct slice body, bool as_csv)
     }
     if (report == NULL || !command_matches(report, "analyze", NULL)) {
         ok = false;
-    } else if (as_csv) {
-        code = report_csv_print(c, first_table(report, body), body, table,
-                                strcmp(format, "spreadsheet") == 0);
+    } else if (as_csv || table != NULL) {
+        struct report_table found;
+
+        code = report_table_find(c, first_table(report, body), body, table, &found);
+        if (code == EXIT_DONE && as_csv) {
+            code = report_csv_print(c, &found, strcmp(format, "spreadsheet") == 0);
+        } else if (code == EXIT_DONE) {
+            ok = print_table(table, found.columns, buf_slice(&found.rows), body);
+        }
+        buf_free(&found.rows);
         report_note_cut_list(&cut_lists, body, table != NULL ? table : "");
     } else if (has_number(body, "persons_total")) {
         ok = command_print_table(first_table(report, body)->members, api_text(body, "persons"));
@@ -181,6 +220,7 @@ static int print_report(struct command *c, struct slice body, bool as_csv)
     } else {
         ok = print_analysis(report, body);
     }
+    report_explain_funnel(body, is_saved, as_csv);
     report_print_warnings(body, buf_slice(&cut_lists));
     buf_free(&cut_lists);
     query_warn_if_stale(c, api_text(body, "delivery"));
@@ -207,8 +247,8 @@ static int run_report(struct command *c)
     } else if (!as_csv && strcmp(format, "table") != 0) {
         return command_fail(c, EXIT_USAGE, "--format: must be table, json, csv or spreadsheet");
     }
-    if (table != NULL && !as_csv) {
-        return command_fail(c, EXIT_USAGE, "--table needs --format csv or --format spreadsheet");
+    if (table != NULL && c->json && !as_csv) {
+        return command_fail(c, EXIT_USAGE, "--table needs --format table, csv or spreadsheet");
     }
     if (c->json && !as_csv) {
         return command_run(c);

@@ -44,6 +44,8 @@ export function subscriptionTests() {
     await choose('Within', '60 days');
     await see('17.2% converted: 35 of 203 persons');
     await choose('Within', '30 days');
+    await see('165 dropped off');
+    assert.match(await downloaded('Download funnel CSV'), /"dropped_off","median_seconds","open"\n.*\n,2,"paid",35,17.2,165,1296000,3\n$/);
     await click('165 dropped off (81.3%)');
     await see('of 165 persons', dialog);
     await click('Close');
@@ -70,7 +72,10 @@ export function subscriptionTests() {
     await shows(rows.locator('td:nth-child(6)'), [...Array(5).fill('0'), '3']);
     assert.equal(await page.getByText('Showing the').count(), 0);
     await audit('funnel-weeks');
-    assert.match((await downloaded('Download funnel by week CSV')).trim(), /,3$/);
+    assert.match((await downloaded('Download funnel by week CSV')).trim(), /,0,,3,\d?$/);
+    await rows.last().locator('td:nth-child(6)').getByRole('button').click();
+    await shows(dialog.getByRole('link'), ['user200', 'user201', 'user202']);
+    await click('Close');
     await rows.first().getByRole('button', { name: '7', exact: true }).click();
     await see('7 persons', dialog);
     await click('Close');
@@ -88,6 +93,23 @@ export function subscriptionTests() {
     await see('17.6% converted: 18 of 102 accounts');
     assert.equal(await page.locator('button.persons').count(), 0);
     await audit('funnel-accounts');
+  });
+
+  test('a week that the period cuts is marked, and a phone shows every count', async () => {
+    const batch = ['04', '10', '11', '17'].flatMap((day) => ['trial', 'paid'].map((event, hour) =>
+      ({ event, distinct_id: day, timestamp: `2025-06-${day}T0${hour}:00:00Z` })));
+    await post('/batch', { api_key: await server.project('june'), batch });
+    await server.cli('wait');
+    await open('projects/june/funnels?step=trial&step=paid&from=2025-06-04&to=2025-06-21&timezone=UTC&breakdown=$week');
+    await shows(rows.locator('td:first-child'), ['Week of Jun 2 Partial: 5 days', 'Week of Jun 9', 'Week of Jun 16 Partial: 6 days']);
+    const before = page.viewportSize();
+    await page.setViewportSize({ width: 375, height: 800 });
+    for (const cell of await rows.locator('td').all()) {
+      const { x, width } = await cell.boundingBox();
+      assert.ok(x + width <= 375);
+    }
+    await page.setViewportSize(before);
+    await audit('funnel-partial');
   });
 
   test('revenue is credited to the first visit, and trends and cohorts count accounts', async () => {
@@ -118,7 +140,7 @@ export function subscriptionTests() {
     await open('projects/slow/trends?days=7');
     await follow('Web vitals');
     await shows(page.locator('.totals :is(.toolbar > *, td:nth-child(2))'),
-      ['/', 'Good', '2,500 ms', '/pricing', 'Needs improvement', '2,525 ms', '/docs', 'Poor', '4,001 ms']);
+      ['/docs', 'Poor', '4,001 ms', '/pricing', 'Needs improvement', '2,525 ms', '/', 'Good', '2,500 ms']);
     await audit('web-vitals');
     await choose('Of property', '$web_vitals_CLS_value');
     await shows(page.locator('.totals .badge'), Array(3).fill('Needs improvement'));

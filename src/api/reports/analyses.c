@@ -13,7 +13,7 @@
 
 SQL_FILE(analyses_sql, "src/api/reports/analyses.sql");
 
-#define VALUES_MAX        48           /* of a statement */
+#define VALUES_MAX        56           /* of a statement */
 #define VIEWS_LOOK_BACK_S 86400        /* as in {{viewed pages}} */
 #define LOOK_BACK_S       (31 * 86400) /* as in {{attributed}} */
 
@@ -485,6 +485,7 @@ static int write_funnel(struct writer *w, struct err *e)
         {"values by start", .sql = by_value ? "groupArrayIf((tick, value), s = 0)" : "[]"},
         {"value of the attempt", .sql = over_time ? "start_of(slot, first_day)" : value},
         {"cohort", .sql = over_time ? "{{cohorts in reach}}" : "toUInt32(0)"},
+        {"partial days", .sql = over_time ? "{{days of a cut interval}}" : "NULL"},
         {"cut", .sql = over_time ? "" : "ORDER BY {{largest first}}\n  LIMIT wanted"},
         {"order", .sql = over_time ? "item" : "{{largest first}}"}, {"report", .sql = "{{funnel}}"},
         {"its persons", .sql = "{{persons of a funnel}}"}, {"condition names", .sql = "steps"},

@@ -331,10 +331,16 @@ SELECT label(item) AS value, step, step_names[step] AS name, counts[step] * shar
   round(100 * counts[step] / greatest(counts[1], 1), 1) AS percent,
   if(step = 1, 0, counts[step - 1] - counts[step]) * share AS dropped,
   if(step > 1 AND counts[step] > 0, round(medians[step - 1] / 1000000, 3), NULL) AS median_seconds,
-  dropped_by_step[step] AS dropped_ids, open_counts[step] * share AS open_count, value_count
+  dropped_by_step[step] AS dropped_ids, open_counts[step] * share AS open_count,
+  {{partial days}} AS partial_days, value_count
 FROM chosen
 ARRAY JOIN arrayEnumerate(counts) AS step
 ORDER BY {{order}}, step
+
+-- NULL if the period covers the whole interval that starts on the day `item`.
+-- name: days of a cut interval
+nullIf(least(toDate(start_of(1, toDate(item))) AS next_start, last_day + 1) - greatest(toDate(item), first_day),
+    next_start - toDate(item))
 
 -- name: largest first
 counts[1] DESC, item

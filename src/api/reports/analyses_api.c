@@ -108,11 +108,14 @@ static const struct field step[] = {
     FIELD(TEXT, "event", "Its event name"),
     FIELD(INT, "persons", "The persons who reached it"),
     FIELD(NUMBER, "percent", "Their share of the first step"),
-    FIELD(INT, "dropped", "The persons who reached the step before, but not this one"),
+    FIELD(INT, "dropped", "The persons who reached the step before, but not this one. Unlike the "
+          "input dropped, this includes the open"),
     FIELD(NUMBER, "median_seconds", "The median time since the step before", .nullable = true),
     FIELD(TEXTS, "dropped_ids", "With list_dropped, the distinct IDs of up to limit of those who "
           "are not open"),
     FIELD(INT, "open", "Those of dropped whose window is still running"),
+    FIELD(INT, "partial_days", "If the period cuts this $week or $month, the days that it covers",
+          .nullable = true),
     {0}};
 static const struct field cohort[] = {
     VALUE_FIELD, START_FIELD,
@@ -168,7 +171,8 @@ const struct operation analyses_api_operations[] = {
                      FIELD(BOOL, "open", "Like dropped, for those whose window is still running",
                            .optional = true)),
      .output = FIELDS(FIELD(OBJECTS, "steps", "Every step of each value", .members = step),
-                      CLOSING_FIELDS)},
+                      CLOSING_FIELDS,
+                      FIELD(INT, "window_seconds", "The window that was used"))},
     {ANALYSIS("retention", analyses_run_retention), .summary = "Count the persons who come back",
      .input = FIELDS(NAME_FIELD("event", "The event that starts a cohort; the default is any"),
                      NAME_FIELD("return_event", "The event of a return; the default is the same"),

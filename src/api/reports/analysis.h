@@ -87,6 +87,8 @@ const struct field *analysis_put_columns(struct buf *out, const struct field *me
                                          struct slice row, const char *const *columns);
 /* Appends STATEMENT_FIELDS. */
 void analysis_put_statement(struct call *call);
+/* Does nothing unless the report is a funnel. */
+void analysis_put_window(struct call *call);
 /* analysis_rows.c: the reply of a trend, a funnel or a retention table. */
 operation_fn analysis_send_rows;
 /* analysis_persons.c: with list_persons, appends {{is chosen}} of analyses.sql, and makes the call

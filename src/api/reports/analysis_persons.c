@@ -120,6 +120,7 @@ static int send_total(struct call *call, struct err *e)
               "exactly from its row";
     jw_cstr(call->out, "hint", found ? NULL : advice);
     analysis_put_statement(call);
+    analysis_put_window(call);
     return 0;
 }
 
@@ -202,8 +203,8 @@ int analysis_choose_persons(struct call *call, struct buf *condition, struct err
     if (used_input(call, "count_by") != NULL &&
         (used_input(call, "list_persons") != NULL || used_input(call, "list_dropped") != NULL)) {
         return err_set(e, ERR_INVALID_REQUEST,
-                       "a report with count_by cannot list persons; to name the accounts, make "
-                       "that property the breakdown");
+                       "a report with count_by cannot list persons; a query lists all accounts, "
+                       "as \"List the accounts\" in docs/guides/analyses.md shows");
     }
     if (used_input(call, "list_persons") == NULL) {
         return refuse_choices(call, e);

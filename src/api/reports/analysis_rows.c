@@ -2,6 +2,7 @@
 #include "api/reports/analysis.h"
 
 #include "base/ensure.h"
+#include "base/units.h"
 
 #define TOTAL_FIGURES 6 /* as in {{figures of the total}} */
 
@@ -9,6 +10,15 @@
 #define IDENTIFY_ADVICE                                                                           \
     "; if it is sent under another ID, as by a server, call identify in the browser to join the " \
     "two"
+
+#define PAGE_ADVICE                                                                                \
+    "; reports read $page and $pathname only from views and browsers' events, so send a server's " \
+    "path under another name, such as route, or read it with SQL"
+
+static bool names_page(struct slice property)
+{
+    return slice_eq(property, SLICE("$page")) || slice_eq(property, SLICE("$pathname"));
+}
 
 static bool is_operation(const struct call *call, const char *id)
 {
@@ -78,14 +88,14 @@ static void put_row(struct call *call, const struct field *list, struct slice ro
 {
     /* The columns for each list's members after `value`, and after those in the array `totals`. */
     static const struct {
-        const char *list, *columns[9];
+        const char *list, *columns[10];
     } lists[] = {
         {"points",
          {"start", "event_count", "person_count", "sum_value", "mean_value", "median", "p75"}},
         {"totals", {"first_seen", "last_seen", "last_uuid"}},
         {"steps",
          {"step", "name", "person_count", "percent", "dropped", "median_seconds", "dropped_ids",
-          "open_count"}},
+          "open_count", "partial_days"}},
         {"cohorts", {"start", "person_count", "returned", "ended"}}};
     size_t i = 0;
     struct slice value = SLICE("null");
@@ -148,6 +158,19 @@ static unsigned put_tested(struct buf *hint, const char *owner, const struct sli
     return kinds;
 }
 
+static bool tests_page(const struct slice *filters, size_t count)
+{
+    struct slice test;
+
+    for (size_t i = 0; i < count; i++) {
+        if (json_member(filters[i], SLICE("$page"), &test) ||
+            json_member(filters[i], SLICE("$pathname"), &test)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void put_filter_advice(struct buf *hint, const struct call *call, int64_t step)
 {
     struct slice filters[2], each;
@@ -170,6 +193,7 @@ static void put_filter_advice(struct buf *hint, const struct call *call, int64_t
         buf_put_cstr(hint, " (the traffic report's page is $page, and person_filters reads profile "
                            "values)");
     }
+    buf_put_cstr(hint, tests_page(filters, count) ? PAGE_ADVICE : "");
     if (call_input(call, "person_filters")->given) {
         kinds |= put_tested(hint, "profile", &call_input(call, "person_filters")->text, 1);
     }
@@ -197,24 +221,13 @@ static void put_missing_property(struct buf *hint, const struct call *call, stru
 {
     bool means_name = is_operation(call, "get-trend") && slice_eq(property, SLICE("event"));
 
+    if (names_page(property)) {
+        buf_put_cstr(hint, "no matching event has a page" PAGE_ADVICE);
+        return;
+    }
     buf_printf(hint, "no matching event has the property %s; %s", property.ptr,
                means_name ? "event_breakdown splits by event name"
                           : "person_breakdown reads profile values");
-}
-
-static void put_window(struct buf *hint, long long seconds)
-{
-    static const struct {
-        long long seconds;
-        const char *name;
-    } units[] = {{86400, "day"}, {3600, "hour"}, {60, "minute"}, {1, "second"}};
-    size_t i = 0;
-
-    while (seconds % units[i].seconds != 0) {
-        i++;
-    }
-    buf_printf(hint, " within the window of %lld %s%s, which may be too short",
-               seconds / units[i].seconds, units[i].name, seconds == units[i].seconds ? "" : "s");
 }
 
 /* `reached` is the number of steps that count anyone. */
@@ -229,8 +242,11 @@ static void put_empty_step(struct buf *hint, const struct call *call, int64_t re
     } else if (reached == 0) {
         buf_put_cstr(hint, "no matching events in this period");
     } else if (funnel) {
-        buf_printf(hint, "nobody reached step %d", (int)reached + 1);
-        put_window(hint, call_input(call, "window_seconds")->number);
+        char window[UNITS_SPAN_SIZE];
+
+        buf_printf(hint, "nobody reached step %d within the window of %s, which may be too short",
+                   (int)reached + 1,
+                   units_name_span((uint64_t)call_input(call, "window_seconds")->number, window));
     } else {
         buf_put_cstr(hint, "nobody sent the return event in this period");
     }
@@ -245,6 +261,7 @@ static void put_empty_step(struct buf *hint, const struct call *call, int64_t re
     put_filter_advice(hint, call, reached);
     if (count_by->given) {
         buf_printf(hint, "; an event counts for an account only if it has %s", count_by->text.ptr);
+        buf_put_cstr(hint, names_page(count_by->text) ? PAGE_ADVICE : "");
     } else if (reached != 0) {
         buf_put_cstr(hint, IDENTIFY_ADVICE);
     }
@@ -273,6 +290,8 @@ static void put_hint(struct call *call, int64_t value_count, uint64_t not_number
     }
     if (reached < steps || !returned) {
         put_empty_step(&hint, call, reached);
+    } else if (!counted && names_page(call_input(call, "count_by")->text)) {
+        put_missing_property(&hint, call, call_input(call, "count_by")->text);
     } else if (!counted && call_input(call, "count_by")->given) {
         buf_printf(&hint, "no matching event has the property %s, so no account is counted",
                    call_input(call, "count_by")->text.ptr);
@@ -341,6 +360,13 @@ static uint64_t put_rest(struct call *call, uint64_t value_count, bool *has_mean
     return json_next_element(&figures, &figure) ? count_of(figure) : 0;
 }
 
+void analysis_put_window(struct call *call)
+{
+    if (is_operation(call, "get-funnel")) {
+        jw_uint(call->out, "window_seconds", (uint64_t)call_input(call, "window_seconds")->number);
+    }
+}
+
 /* The first list of the output takes the rows, and a second one takes the totals. */
 int analysis_send_rows(struct call *call, struct err *e)
 {
@@ -374,5 +400,6 @@ int analysis_send_rows(struct call *call, struct err *e)
     jw_raw(call->out, "breakdown_values", count);
     put_hint(call, (int64_t)count_of(count), not_numbers, rest_has_mean);
     analysis_put_statement(call);
+    analysis_put_window(call);
     return 0;
 }

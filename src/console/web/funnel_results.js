@@ -1,7 +1,7 @@
 // A funnel's result: its steps, the comparison of a breakdown's values, or conversion over time.
 import { nothingFound } from './analysis.js';
 import { bar, groupBy, intervalChart } from './chart.js';
-import { card, table } from './components.js';
+import { badge, card, table } from './components.js';
 import { csvButton } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
@@ -28,6 +28,21 @@ const endsOf = (steps) => ({
   entered: steps[0].persons,
   converted: steps[steps.length - 1].persons,
   open: steps.reduce((sum, { open }) => sum + open, 0),
+});
+
+/**
+ * A step as the page shows it. The API's `dropped` includes the open, so this column has another name.
+ * @param {Json} step
+ */
+const csvRow = ({ value, step, event, persons, percent: rate, dropped, median_seconds, open }) => ({
+  value,
+  step,
+  event,
+  persons,
+  percent: rate,
+  dropped_off: dropped - open,
+  median_seconds,
+  open,
 });
 
 /** @param {Context} context @param {string} text @param {number} persons @param {Json} row @param {keyof typeof LIST_TITLES} who */
@@ -106,7 +121,7 @@ function stepsCard(context, [value, steps]) {
   const note =
     `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, nounOf(params))}` +
     (open ? `. ${number(open)} can still convert.` : '');
-  const actions = csvButton(`funnel ${groupName(value, '', params)}`.trim(), steps);
+  const actions = csvButton(`funnel ${groupName(value, '', params)}`.trim(), steps.map(csvRow));
   return card(
     { title: groupName(value, `All ${nounOf(params)}s`, params), note, actions },
     h(
@@ -170,6 +185,16 @@ function startsBetween(first, last, unit) {
   return starts;
 }
 
+/** Each step has its own list of the open. @param {Context} context @param {Json[]} steps */
+function openButtons(context, steps) {
+  const waiting = steps.filter(({ open }) => open > 0);
+  /** @param {Json} row */
+  const text = ({ open, step }) => number(open) + (steps.length > 2 ? ` before step ${step}` : '');
+  return waiting.length > 0
+    ? waiting.map((row) => div('', stepButton(context, text(row), row.open, row, 'open')))
+    : '0';
+}
+
 /** @param {Context} context @param {Funnel[]} funnels @param {string} unit */
 function timeCard(context, funnels, unit) {
   const rows = funnels.map(([start, steps]) => ({ start, steps, ...endsOf(steps) }));
@@ -181,7 +206,13 @@ function timeCard(context, funnels, unit) {
   const reached = (persons, step) => stepButton(context, number(persons), persons, step, 'reached');
   /** @type {import('./components.js').Column[]} */
   const columns = [
-    ['Started', ({ start }) => intervalLabel(start, unit)],
+    [
+      'Started',
+      ({ start, steps: [{ partial_days: days }] }) => [
+        intervalLabel(start, unit),
+        ...(days === null ? [] : [' ', badge(`Partial: ${count(days, 'day')}`)]),
+      ],
+    ],
     ['Conversion', ({ converted, entered }) => percent(converted, entered), 'number'],
     [
       '95% interval',
@@ -194,7 +225,7 @@ function timeCard(context, funnels, unit) {
       'number',
     ],
     ['Converted', ({ converted, steps }) => reached(converted, steps.at(-1)), 'number'],
-    ['Still open', ({ open }) => number(open), 'number'],
+    ['Still open', ({ steps }) => openButtons(context, steps), 'number'],
   ];
   return card(
     {
@@ -202,13 +233,15 @@ function timeCard(context, funnels, unit) {
       note: `By the ${unit} of the first step.${firstOpen < 0 ? '' : ' Dotted rates can still rise.'}`,
       actions: csvButton(
         `funnel by ${unit}`,
-        funnels.flatMap(([, steps]) => steps),
+        funnels
+          .flatMap(([, steps]) => steps)
+          .map((step) => ({ ...csvRow(step), partial_days: step.partial_days })),
       ),
     },
     intervalChart(starts, unit, [{ name: 'Conversion', values }], firstOpen, (rate) =>
       percent(rate, 100),
     ),
-    table(columns, rows, 'grid'),
+    table(columns, rows),
   );
 }
 

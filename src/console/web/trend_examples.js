@@ -27,7 +27,7 @@ const EXAMPLES = [
     label: 'Web vitals',
     events: ['$web_vitals'],
     reads: LCP,
-    params: { count: 'p75', of: LCP, rank: 'events', breakdown: '$page' },
+    params: { count: 'p75', of: LCP, breakdown: '$page' },
   },
   {
     label: 'Errors',

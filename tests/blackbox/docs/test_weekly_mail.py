@@ -58,9 +58,14 @@ Signups yesterday: 1, usually 4
 echo "mail: [$({alert})]"
 tallyman saved-report delete bakery daily-signups --yes
 echo "failure: $({alert})"
+tallyman saved-report save bakery week-revenue trend --replace \\
+  --request '{{"range":"last_week","event":"paid","sum":"amount","breakdown":"$first_channel"}}'
+{digest}
 ```
 ```text output
 mail: []
 failure: tallyman…saved report
+Warning from week-revenue: no matching event has a number in the property amount
+search: no amounts
 ```
 """, make_server, workdir)

@@ -17,7 +17,7 @@ NO_PROFILE = {"$process_person_profile": False}
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
     with serving(engine, "--query-table", "on", "--slow-query-ms", "0", env=env) as server:
-        server.sites = [Client(server) for _ in range(9)]
+        server.sites = [Client(server) for _ in range(10)]
         server.allow_queries()
         yield server
 
@@ -134,6 +134,15 @@ def test_an_excluded_path_covers_a_server_s_requests(server):
     assert column(report("traffic")["events"], "count") == {"request": 2}
     for more in ({}, {"filters": {"plan": "pro"}}):
         assert column(report("trend", breakdown="$page", **more)["totals"], "events") == {"/": 1, "": 2}
+
+
+def test_a_hint_says_why_a_servers_path_is_not_read(server):
+    report = reports_of(server, event("request", "ann", at(2), {"$pathname": "/api", "route": "/api"}))
+    for name in "$page", "$pathname":
+        for request in {"breakdown": name}, {"filters": {name: "/api"}}, {"count_by": name}:
+            hint = report("trend", **request)["hint"]
+            assert "only from views and browsers' events" in hint and "has the property" not in hint
+    assert column(report("trend", breakdown="route")["totals"], "events") == {"/api": 1}
 
 
 def test_a_viewer_reaches_only_paths_that_a_view_has(server):

@@ -154,15 +154,31 @@ def test_tables_as_csv(site):
     assert [row[:4] for row in table("traffic", "--table", "totals")[1:]] == [
         ["2025-03-24", "2025-03-25", "", "2"], ["2025-03-22", "2025-03-23", "", "0"]]
     assert sorted(table("trend", "--table", "totals")[1:]) == [[value, "1", "1", *[""] * 7] for value in ("'007", ODD)]
-    assert table("funnel")[2] == ["", "2", "'=1+1", "1", "50", "1", "86400", '["bob"]', "0"]
+    assert table("funnel")[2] == ["", "2", "'=1+1", "1", "50", "1", "86400", '["bob"]', "0", ""]
     assert analyze(site, "retention", "--format", "csv").stdout.splitlines() == [
         '"value","start","persons","returned_0","returned_1","ended"',
         r'\N,"2025-03-24",1,1,1,2', r'\N,"2025-03-25",1,1,\N,1']
     exact = analyze(site, "funnel", "--steps", "$pageview,=1+1", "--format", "csv")
     assert ',"=1+1",' in exact.stdout and "--format spreadsheet" in exact.stderr
     assert analyze(site, "traffic", "--format", "csv", "--table", "page", check=2).stderr.endswith("exit_pages\n")
-    assert "--format" in analyze(site, "trend", "--table", "totals", check=2).stderr
+    assert "--format" in analyze(site, "trend", "--table", "totals", "--json", check=2).stderr
     assert "spreadsheet" in analyze(site, "trend", "--format", "xlsx", check=2).stderr
+
+
+@pytest.mark.costly
+def test_one_table_as_text(site):
+    def table(kind, name, *flags):
+        return [line.split() for line in analyze(site, kind, "--table", name, *flags).stdout.splitlines()]
+
+    points, totals = analyze(site, "trend", "--event-breakdown").stdout.split("\n\n")
+    assert analyze(site, "trend", "--event-breakdown", "--table", "totals").stdout == totals
+    assert analyze(site, "trend", "--event-breakdown", "--table", "points").stdout == points + "\n"
+    assert table("traffic", "events") == [["VALUE", "VISITORS", "COUNT"], ["=1+1", "1", "1"]]
+    assert [row[:2] for row in table("traffic", "current")] == [
+        ["START", "VISITORS"], ["2025-03-24", "1"], ["2025-03-25", "1"]]
+    assert [row[:2] for row in table("traffic", "totals")] == [
+        ["FROM", "TO"], ["2025-03-24", "2025-03-25"], ["2025-03-22", "2025-03-23"]]
+    assert analyze(site, "trend", "--table", "total", check=2).stderr.endswith("points, totals\n")
 
 
 @pytest.mark.costly

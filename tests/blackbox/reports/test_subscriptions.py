@@ -2,11 +2,14 @@
 import csv
 import io
 import json
+from collections import Counter
+from datetime import date
 
 import pytest
 from access_kit import tool_call, unpack
 from analysis_kit import analyze, send
 from both_engines import EAGER, serving
+from conftest import ROOT
 from half_year import DAY, FIRSTS, NOW, Count, HalfYear, figures_in, without_staff_and_localhost
 from session_checks import too_many_events
 from session_site import Site
@@ -151,8 +154,50 @@ def test_the_command_and_mcp_give_the_same_figures(site):
     paid = Count(YEAR.events, ALL | TRIAL | ACCOUNTS).funnel()[None, 2]
     heading, _, row = (line.split() for line in site.server.cli(*words, check=0).stdout.splitlines())
     *_, exported = csv.DictReader(io.StringIO(site.server.cli(*words, "--format=csv", check=0).stdout))
-    for found in dict(zip(map(str.lower, heading), row, strict=True)), exported:
-        assert {name: int(found[name]) for name in paid} == paid
+    printed = dict(zip(map(str.lower, heading), row, strict=True))
+    assert {name: int(exported[name]) for name in paid} == paid
+    assert {name: int(printed[name]) for name in paid} == paid | {"dropped": paid["dropped"] - paid["open"]}
+
+
+def test_the_command_names_the_window_and_its_dropped_are_those_that_it_lists(site):
+    def run(*flags):
+        return site.server.cli("analyze", "funnel", site.name, "--steps", "trial,paid", "--days", "60", *flags, check=0)
+
+    table, listing = run(), run("--list-persons", "--dropped", "--persons-limit", "1000")
+    heading, _, row = (line.split() for line in table.stdout.splitlines())
+    assert int(row[-1]) > 0 and heading[-1] == "OPEN"
+    assert int(row[heading.index("DROPPED")]) == len(listing.stdout.splitlines()) - 1 > 0
+    for result in table, listing:
+        assert "only within 14 days of the first; --window-seconds changes" in result.stderr
+    assert "DROPPED leaves them out" in table.stderr and "dropped includes them" in run("--format=csv").stderr
+    site.server.cli("saved-report", "save", site.name, "trials", "funnel", "--request",
+                    json.dumps(TRIAL | {"window_seconds": 337 * 3600}), check=0)
+    saved = site.server.cli("saved-report", "run", site.name, "trials", check=0)
+    assert "within 337 hours of the first; window_seconds in the saved request" in saved.stderr
+
+
+@pytest.mark.parametrize("unit", ["$week", "$month"])
+@pytest.mark.parametrize("period", [PAST, days_ago(120, 30), days_ago(101, 99)])
+def test_an_interval_that_the_period_cuts_says_how_many_days_it_has(site, unit, period):
+    def days_by_start(first, last):
+        days = [first + n * DAY for n in range((last - first).days + 1)]
+        return Counter(str(day - day.weekday() * DAY if unit == "$week" else day.replace(day=1)) for day in days)
+
+    first, last = date.fromisoformat(period["from"]), date.fromisoformat(period["to"])
+    covered, whole = days_by_start(first, last), days_by_start(first - 31 * DAY, last + 31 * DAY)
+    steps = analyze(site, "funnel", period | SIGNUP | {"breakdown": unit})["steps"]
+    assert {row["value"]: row["partial_days"] for row in steps} == {
+        start: days if days < whole[start] else None for start, days in covered.items()}
+
+
+def test_the_guides_query_lists_every_account_of_a_funnel(site):
+    assert '"List the accounts"' in analyze(site, "trend", ACCOUNTS | {"list_persons": True}, 400)["message"]
+    section = (ROOT / "docs/guides/analyses.md").read_text().split("### List the accounts\n")[1]
+    sql = section.split("<<'END'\n")[1].split("\nEND\n")[0].replace("14 * 86400", str(TRIAL["window_seconds"]))
+    sql = sql.replace("2025-12-01", ALL["from"]).replace("2025-12-31", ALL["to"])
+    rows = site.request("POST", f"/api/v1/projects/{site.name}/query", {"sql": sql}).json["data"]
+    expected = {account: level for account, _, level, _ in Count(YEAR.events, ALL | TRIAL | ACCOUNTS).attempts()}
+    assert {row["account"]: row["step"] for row in rows} == expected and len(expected) > 100
 
 
 def test_viewers_get_no_group_or_account(site):

@@ -415,7 +415,7 @@ def funnel(events, request):
         listed = sorted(map(last_id, dropped)) if request.get("list_dropped") else []
         return {"persons": sum(len(best[e.person]) >= step for e in group), "dropped": len(dropped),
                 "median_seconds": approx(statistics.median(gaps), abs=0.001) if gaps else None,
-                "dropped_ids": listed[:request.get("limit", 10)], "open": 0}
+                "dropped_ids": listed[:request.get("limit", 10)], "open": 0, "partial_days": None}
 
     groups, count = broken_down(first_of_each_person([e for e in entries if e.time == best[e.person][0]]), request)
     return {"breakdown_values": count, "steps": [{"value": value, "step": step, "event": name, **figures(group, step)}
