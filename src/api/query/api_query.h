@@ -46,6 +46,7 @@ struct query_report {
     int64_t since_s, until_s; /* they enclose the times that it reads */
     unsigned cost;            /* of reading an event, in those of a trend */
     char zone[PROJECT_ZONE_MAX + 1];
+    const char *wanted_column; /* a property that gets a column even if the report is fast */
     bool exact;
     bool joins_parts; /* on_events reads `parts` too */
 };

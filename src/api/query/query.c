@@ -134,12 +134,19 @@ static void add_delivery_header(struct manage_query *q)
     buf_free(&b);
 }
 
-static void note_if_slow(const struct manage_query *q)
+static void suggest_columns(const struct manage_query *q)
 {
     const struct manage *m = q->m;
 
-    if (m->query.slow_ms != 0 && q->engine_ms >= m->query.slow_ms && m->clickhouse != NULL &&
-        !m->stopping && (q->code == 0 || q->code == ERR_QUERY_LIMIT)) {
+    if (m->query.slow_ms == 0 || m->clickhouse == NULL || m->stopping ||
+        (q->code != 0 && q->code != ERR_QUERY_LIMIT)) {
+        return;
+    }
+    if (q->report != NULL && q->report->wanted_column != NULL) {
+        query_table_suggest_column(m->clickhouse->query_table, q->call->project,
+                                   slice_cstr(q->report->wanted_column));
+    }
+    if (q->engine_ms >= m->query.slow_ms) {
         query_table_note_slow_query(m->clickhouse->query_table, q->call->project,
                                     buf_slice(&q->sql));
     }
@@ -159,7 +166,7 @@ static void answer(struct manage_query *q)
 {
     struct err e = {0};
 
-    note_if_slow(q);
+    suggest_columns(q);
     if (q->code != 0) {
         describe_failure(q, &e);
     } else if (q->format != MANAGE_QUERY_JSON || q->raw_format != NULL) {
@@ -187,7 +194,7 @@ static void share_response(struct manage_query *q, struct slice text)
 {
     bool fits = text.len <= SHARED_BYTES_MAX;
 
-    note_if_slow(q);
+    suggest_columns(q);
     if (fits) {
         manage_shared_keep(q->m, &q->identity, text);
     }

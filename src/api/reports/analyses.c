@@ -539,8 +539,10 @@ static int put_account(struct writer *w, struct err *e)
     if (!count_by->given) {
         return 0;
     }
-    /* A sample of persons would split accounts. */
-    ((struct analysis *)w->call->state)->report.exact = true;
+    struct query_report *report = &((struct analysis *)w->call->state)->report;
+    report->exact = true; /* a sample of persons would split accounts */
+    /* Reading the JSON is most of the cost. Any other name may be a typo, and would keep a slot. */
+    report->wanted_column = slice_starts(count_by->text, SLICE(GROUP_PREFIX)) ? "$groups" : NULL;
     w->needs_events = true;
     return put_property(w, &w->account, count_by->text, false, e);
 }

@@ -22,6 +22,8 @@ const char *query_table_state(const struct query_table *t);
 
 /* Offers the properties that the statement reads for automatic columns. NULL is allowed. */
 void query_table_note_slow_query(struct query_table *t, int64_t project, struct slice sql);
+/* Offers one property. NULL is allowed. */
+void query_table_suggest_column(struct query_table *t, int64_t project, struct slice key);
 
 /* Any thread: whether queries may read the property columns. NULL is allowed. */
 bool query_table_has_columns(const struct query_table *t);

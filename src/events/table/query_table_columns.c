@@ -4,6 +4,7 @@
  * Slots are redefined only while nothing is being filled, so at most one backfill runs. */
 #include <inttypes.h>
 
+#include "base/ensure.h"
 #include "base/log.h"
 #include "base/problem.h"
 #include "base/text.h"
@@ -372,20 +373,19 @@ static int store_suggestions(void *ctx, struct store *store, struct err *e)
     return 0;
 }
 
-void query_table_note_slow_query(struct query_table *t, int64_t project, struct slice sql)
+static void suggest(struct query_table *t, int64_t project, const struct property_use *use)
 {
-    struct property_use use;
+    struct suggestions *list = &t->columns.suggestions;
 
-    if (!query_table_has_slots(t) || t->state != TABLE_READY || !property_sql_scan(sql, &use)) {
+    if (!query_table_has_slots(t) || t->state != TABLE_READY) {
         return;
     }
-    struct suggestions *list = &t->columns.suggestions;
     mutex_lock(&t->columns.mutex);
-    for (size_t i = 0; i < use.count && list->count < SUGGESTIONS_MAX; i++) {
-        if (!property_key_is_usual(use.key[i])) {
+    for (size_t i = 0; i < use->count && list->count < SUGGESTIONS_MAX; i++) {
+        if (!property_key_is_usual(use->key[i])) {
             list->item[list->count].project = project;
-            memcpy(list->item[list->count].key, use.key[i].ptr, use.key[i].len);
-            list->item[list->count++].key[use.key[i].len] = '\0';
+            memcpy(list->item[list->count].key, use->key[i].ptr, use->key[i].len);
+            list->item[list->count++].key[use->key[i].len] = '\0';
         }
     }
     bool waiting = list->count != 0;
@@ -393,6 +393,21 @@ void query_table_note_slow_query(struct query_table *t, int64_t project, struct 
     if (waiting) {
         job_wake(JOB_QUERY_TABLE);
     }
+}
+
+void query_table_note_slow_query(struct query_table *t, int64_t project, struct slice sql)
+{
+    struct property_use use;
+
+    if (property_sql_scan(sql, &use)) {
+        suggest(t, project, &use);
+    }
+}
+
+void query_table_suggest_column(struct query_table *t, int64_t project, struct slice key)
+{
+    ensure(property_key_is_valid(key));
+    suggest(t, project, &(struct property_use){.key = {key}, .count = 1});
 }
 
 void query_table_store_suggestions(struct query_table *t, struct worker *worker)

@@ -54,7 +54,7 @@ OTHERS = [
 @pytest.fixture(scope="module", params=["embedded", *(
     pytest.param(engine, marks=pytest.mark.slow) for engine in ("external", "shards"))])
 def site(request):
-    with serving(request.param, "--query-table", "on", env=EAGER) as server:
+    with serving(request.param, "--query-table", "on", "--slow-query-ms", "0", env=EAGER) as server:
         site = Site(server)
         server.allow_queries()
         send(site, YEAR)

@@ -140,6 +140,22 @@ def test_responses_are_the_same_with_and_without_columns(either, count):
 
 
 @integration
+def test_counting_groups_adds_their_column_however_fast_the_report_is(make_server):
+    def accounts(count_by, **more):
+        path = f"/api/v1/projects/{project.name}/trend"
+        return project.request("POST", path, {"count_by": count_by, **more}).json["totals"][0]["persons"]
+
+    project = Project(make_server("--slow-query-ms", "1h"))
+    for company in "acme", "acme", "bolt":
+        project.capture(properties={"$groups": {"company": company}, "plan": "pro"})
+    project.wait()
+    assert accounts("plan") == 1 and accounts("$groups.company", filters={"plan": "pro"}) == 2
+    wait_for(lambda: project.own() == {"$groups": "automatic"})
+    project.wait()
+    assert accounts("$groups.company") == 2
+
+
+@integration
 def test_each_project_has_its_own_slots(make_server):
     server = make_server("--slow-query-ms", "1")
     ours, theirs = Project(server), Project(server)
