@@ -61,7 +61,7 @@ static bool print_with_rest(const struct field *members, struct slice totals, st
     return ok;
 }
 
-/* The API's `dropped` includes `open`. The table leaves them out, as --dropped and the console do. */
+/* The API's `dropped` includes `open`. The table, like --dropped, leaves them out. */
 static bool print_steps(const struct field *members, struct slice steps, const char *heading)
 {
     struct json_iter it = json_iter_array(steps);
