@@ -62,7 +62,7 @@ def test_a_retention_from_the_release_deletes_nothing_until_it_is_set_again(worl
         for place in places:
             db.execute("""UPDATE artifact_projects SET settings = '{"retention":"1s"}' WHERE directory = ?""",
                        (str(place),))
-    change(world, places[0], "--require-checksum")
+    change(world, places[0], "--require-checksum", "--no-require-key")
     world.wait_purged(world.accept(places[0], name="a.bin"))
     assert [world.local(file) for file in files] == scheduled and all(copy["present"] for copy in scheduled)
     for place in places:
