@@ -79,8 +79,10 @@ withUppy('a project that requires a key', [], async (t) => {
 
 standalone('Uppy in Chromium: the printed snippets send a file again, to the same project or another', async (world) => {
   const t = await tusServer(world)
+  const keys = {}
   for (const name of ['videos', 'clips']) {
-    await t.server.cli('project', 'create', name, '--no-require-key', '--directory', t.directory, '--no-require-checksum', '--json')
+    await t.server.cli('project', 'create', name, '--directory', t.directory, '--no-require-checksum', '--json')
+    keys[name] = JSON.parse(await t.server.cli('key', 'create', name, '--scopes', 'artifacts:write', '--json')).token
   }
   const snippets = printedSnippets().filter(isUpload)
   assert.ok(snippets.length > 0)
@@ -92,7 +94,7 @@ standalone('Uppy in Chromium: the printed snippets send a file again, to the sam
       for (const project of ['videos', 'clips', 'videos']) {
         await page.reload()
         await page.setInputFiles('#file', file.path)
-        const printed = withAddress(code, t.server.url).replaceAll('videos', project)
+        const printed = withAddress(code, t.server.url).replaceAll('videos', project).replace('KEY', keys[project])
         await page.addScriptTag({ content: await bundle(`${printed}\nwindow.uppy = uppy`) })
         const url = await page.evaluate('uppy.addFile(file.files[0]); uppy.upload().then((r) => r.successful[0].uploadURL)')
         assert.equal(JSON.parse((await api(t, 'artifacts', idOf(url))).text).project, project, where)

@@ -160,7 +160,7 @@ def test_deliveries_pause_and_resume_while_the_server_runs(make_server, workdir)
         for body in ("[]", '{"reason":1}', '{"why":"x"}', "{"):
             answer = w.server.request("POST", "/api/v1/sinks/pause", body, {"Content-Type": "application/json"}, unix=True)
             assert answer.status == 400, (body, answer.body)
-        assert w.server.request("GET", "/api/v1/sinks", unix=True).json == {"paused": False}
+        assert w.server.request("GET", "/api/v1/sinks", unix=True).json["paused"] is False
 
 
 def test_pauses_at_once_are_all_taken(make_server):

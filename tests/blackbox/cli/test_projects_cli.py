@@ -466,7 +466,7 @@ def test_large_answers(make_server):
         out = cli("query", sql, "--project", project.name, "--format", form)
         assert out.count("\n") == lines and len(out) > 17 << 20  # more than the client keeps in memory
     assert json.loads(cli("query", sql, "--project", project.name, "--format", "json"))["rows"] == 100000
-    assert "size limit" in cli("query", sql, "--project", project.name, "--format", "table", want=1)
+    assert cli("query", sql, "--project", project.name, "--format", "table").count("\n") == 100001
     with subprocess.Popen([BINARY, "query", "--data", str(server.data), "--project", project.name, sql], stdout=subprocess.PIPE,
                           stderr=subprocess.PIPE) as process:
         assert process.stdout.readline().startswith(b'{"number":')

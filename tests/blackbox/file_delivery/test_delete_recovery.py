@@ -289,5 +289,5 @@ def test_a_deletion_that_was_pending_in_a_backup_is_finished(files, make_server,
     assert file.traces(workdir / "backup")
     wait_removed(restore(files, make_server, "restored", workdir / "backup")[0], file)
     files.finish(file)
-    files.cli("backup", workdir / "backup")
+    files.cli("backup", workdir / "backup", "--keep", "1")
     assert file.traces(workdir / "backup") == []

@@ -172,6 +172,9 @@ def test_a_queue_on_a_full_disk(full):
         answer = capture(taken)
         if answer.status != 200:
             break
+    fill(full.disk / "more ballast")  # the space that is kept for light use
+    wait_for(lambda: server.get("/readyz").status == 503, lambda: server.log)
+    answer = capture(taken)
     assert answer.status == 503 and int(answer.headers["retry-after"]) >= 1, answer.body
     ready = server.get("/readyz")
     assert ready.status == 503 and ready.json["cause"] == "no_space"

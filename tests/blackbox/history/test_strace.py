@@ -5,7 +5,6 @@ strace; nothing is rebuilt. `retval` makes a call a lie (success that was not do
 """
 import concurrent.futures
 import contextlib
-import http.client
 import json
 import os
 import random
@@ -266,8 +265,7 @@ def test_a_short_write_is_completed(world):
     *events, last = server.get("/v1/events?limit=1000", headers=NDJSON).lines
     assert events == [] and last["damaged"]
     assert last["type"] == "error" and last["error"] == "internal_error", last
-    with pytest.raises(http.client.IncompleteRead):
-        server.get("/v1/events?limit=1000")
+    assert server.get("/v1/events?limit=1000").status == 500
     # With proven batches of later groups behind it, it is damage: found, located, and nothing is changed.
     report = verify(server.data)
     assert not report["ok"] and report["failure"]["code"] == "tail_invalid", report
@@ -549,8 +547,7 @@ def test_a_read_that_fails_is_told_and_passes(world):
     with world.attached("pread64:error=EIO", paths=closed[:1]) as fault:
         last = json.loads(server.get("/v1/events?limit=1000", headers=NDJSON).body.splitlines()[-1])
         assert (last["type"], last["error"]) == ("error", "internal_error")
-        with pytest.raises(http.client.IncompleteRead):
-            server.get("/v1/events?limit=1000")
+        assert server.get("/v1/events?limit=1000").status == 500
         behind = server.get(f"/v1/events?limit=1000&after={closed[0].stem[37:]}")
         assert behind.status == 200 and behind.json["events"], "what can be read is read"
         world.append()
