@@ -134,18 +134,11 @@ def test_views_hold_only_the_current_rows_of_the_project(projects, mine):
     assert b"secret" not in early.body
 
 
-def test_a_reader_of_the_last_release_works_without_the_columns(projects, mine):
-    released, sql = projects["released"], "SELECT JSONExtractString(properties, '$os') AS os FROM events"
-
-    def advice():
-        return [p["detail"] for p in mine.request("GET", "/api/v1/status").json["problems"]]
-
-    released.capture(properties={"$os": "Linux"})
-    released.settle()
-    assert released.query(sql) == [{"os": "Linux"}]
-    assert released.refusal("SELECT count() FROM q_columns.session_parts")["code"] == 497
-    assert len(advice()) == 1 and "tallyman clickhouse readers" in advice()[0]
-    assert (mine.query(sql), advice()) == ([{"os": ""}], [])
+def test_a_reader_without_the_later_grants_is_refused_with_the_remedy(projects, mine):
+    sql = "SELECT JSONExtractString(properties, '$os') AS os FROM events"
+    refused = projects["released"].request("POST", "query", {"sql": sql})
+    assert refused.status == 503 and "tallyman clickhouse readers" in refused.json["message"]
+    assert mine.query(sql) == [{"os": ""}]
     assert mine.query(f"SELECT project FROM q_columns.session_parts WHERE project != '{mine.name}'") == []
 
 

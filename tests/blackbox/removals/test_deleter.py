@@ -85,7 +85,8 @@ def test_it_ends_only_once_every_replica_confirms(make_server, replica, clickhou
         relay.route = lambda sql: replica if "system.tables" in sql else clickhouse
         relay.rewrite = outside = Outside()
         outside.lagging = True
-        client = Persons(make_server("--clickhouse-url", relay.url), clickhouse.sql)
+        # The table's job would see that the real table is unreplicated, and try to sort it.
+        client = Persons(make_server("--clickhouse-url", relay.url, "--query-table", "off"), clickhouse.sql)
         erasure = erase(client)
         wait_for(lambda: any("not every replica" in problem["detail"]
                              for problem in client.request("GET", "/api/v1/status").json["problems"]))

@@ -320,7 +320,7 @@ def test_files_block_deletion_until_verified_and_never_pass_to_a_new_project(mak
 
     place = workdir / "new-place"
     place.mkdir()
-    server.cli("project", "create", "files", "--directory", str(place), check=0)
+    server.cli("project", "create", "files", "--no-require-key", "--directory", str(place), check=0)
     key = server.cli("key", "create", "files", "--name", "k", "--scopes", "deliveries:read", "--json", check=0)
     headers = {"Authorization": f"Bearer {json.loads(key.stdout)['token']}", "Content-Type": "application/json"}
     files.create(new, new.content)

@@ -151,6 +151,7 @@ def test_a_recovery_stops_before_capture(start, minio, workdir):
     site.leave(MARGIN + 2 * MIB)
     for source in [workdir / "backup"], remote.args():
         assert REFUSAL in site.cli(*recover, *source, check=1).stderr
+    site.client = Client(site.server)  # the first has sent too much today for the space that is kept for light use
     site.assert_captures()
     (site.disk / "filler").unlink()
     assert "recovered 100 events" in site.cli(*recover, workdir / "backup").stdout
