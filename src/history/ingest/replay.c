@@ -21,7 +21,7 @@
 struct replay {
     struct history *h;
     struct history_params params;
-    bool ndjson, cursor_unknown, wants_body;
+    bool ndjson, cursor_unknown;
 
     struct journal_reader *reader;
     struct journal_frontier snapshot;
@@ -228,8 +228,7 @@ static int read_ahead(struct replay *rp)
     if (rp->params.last != 0) {
         r = cut != 0 ? cut : seek_last(rp);
     }
-    while (r == 0 && !rp->ended &&
-           ((cut != 0 && !rp->ndjson) || (rp->wants_body && rp->out.len < SHORT_BYTES))) {
+    while (r == 0 && !rp->ended && ((cut != 0 && !rp->ndjson) || rp->out.len < SHORT_BYTES)) {
         r = step(rp, &(struct buf){0});
     }
     return r == ERR_NOT_READY ? 0 : r;
@@ -288,7 +287,6 @@ static bool start(struct history *h, struct http_request *req, const struct hist
     rp->h = h;
     rp->params = *params;
     rp->ndjson = history_accepts(req, SLICE("application/x-ndjson"));
-    rp->wants_body = http_method(req) != HTTP_HEAD;
     history_start_read(h, &(struct read){req, open_work, open_done, replay_refuse, rp});
     return true;
 }

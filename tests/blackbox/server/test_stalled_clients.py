@@ -145,6 +145,6 @@ def test_a_client_that_reads_no_responses_loses_a_connection(make_server, stack)
     site = Site(make_server(*PATIENT, "--connections-max", "4"), stack)
     for _ in range(4):
         client = site.connect(FLOODER)
-        client.sendall(b"GET /static/array.js HTTP/1.1\r\nHost: localhost\r\n\r\n" * 200)
+        client.sendall(b"GET /console/explore.js HTTP/1.1\r\nHost: localhost\r\n\r\n" * 1000)
         assert client.recv(12) == b"HTTP/1.1 200"
     wait_for(lambda: site.server.get("/healthz").status == 200)
