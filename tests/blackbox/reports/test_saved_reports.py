@@ -110,7 +110,7 @@ def test_a_saved_report_gives_the_result_of_its_analysis(site):
     assert [step["persons"] for step in response["result"]["steps"]] == [2, 1]
     assert site.call("run-saved-report", "saved-reports/result?name=trend", 200)["kind"] == "trend"
     assert site.server.cli("saved-report", "run", site.name, "traffic", check=0).stdout == analyze(
-        site, "traffic", "--all").stdout
+        site, "traffic").stdout
 
 
 @pytest.mark.costly
