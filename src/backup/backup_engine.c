@@ -12,9 +12,9 @@
  * The engine may not answer, because its library is missing, or it starts late: then nothing keeps
  * it from beginning in the middle of a copy, and its data is left out, which the command says. A
  * backup without it never takes the place of one with it: delivered events would be nowhere else.
- * Links and sockets are not copied; ClickHouse makes its own anew. Any other link hides data, so
- * the engine is then left out too. An engine outlives a killed
- * server for a few seconds: while it answers it is asked as well.
+ * Links and sockets are not copied; ClickHouse recreates its own. Any other link points to data
+ * that the copy would miss, so the engine is then left out too. An engine outlives a killed server
+ * for a few seconds: while it answers it is asked as well.
  *
  * Power failure, kill -9: a frozen copy stays below shadow/, and holds disk space as its parts are
  * merged away; the next backup unfreezes it first. One backup at a time does this (a lock on the

@@ -21,7 +21,7 @@
  *
  * Answers (verdicts): a fault of the destination, or of reading the local file, is RETRY: an absent
  * directory or disk, no space, EIO, no permission. Local bytes that are missing or different, and
- * another file under a remote name, are PARKED: time does not mend them. */
+ * another file under a remote name, are PARKED: a retry would fail again. */
 #include "files/target/directory.h"
 
 #include <errno.h>
