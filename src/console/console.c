@@ -22,6 +22,7 @@
     X(events, js) \
     X(exclusions, js) \
     X(explore, js) \
+    X(fields, js) \
     X(files, js) \
     X(filters, js) \
     X(format, js) \

@@ -226,15 +226,30 @@ export const checkbox = (label, name, checked) =>
 /** A form's fields without the empty ones. @param {FormData} data @returns {Record<string, string>} */
 export const filled = (data) =>
   Object.fromEntries(
-    [...data].map(([name, value]) => [name, String(value).trim()]).filter(([, value]) => value),
+    [...data].map(([name, value]) => [name, String(value)]).filter(([, value]) => value),
   );
 
-/** @param {string} className @param {(data: FormData) => unknown} submit @param {Content[]} content */
+/** Whether a field holds one of its suggestions, which come from the data. @param {HTMLInputElement | HTMLTextAreaElement} control */
+export const isSuggested = (control) =>
+  'list' in control &&
+  [...(control.list?.options ?? [])].some(({ value }) => value === control.value);
+
+/** What a text field holds: trimmed, unless it was suggested. @param {HTMLInputElement | HTMLTextAreaElement} control */
+export const textOf = (control) => (isSuggested(control) ? control.value : control.value.trim());
+
+/**
+ * Submits each text as textOf reads it, so a required field that holds only spaces is refused.
+ * @param {string} className @param {(data: FormData) => unknown} submit @param {Content[]} content
+ */
 export function form(className, submit, ...content) {
   const element = h('form', { class: className }, ...content);
   element.onsubmit = (event) => {
     event.preventDefault();
-    submit(new FormData(element));
+    for (const control of element.elements) {
+      const isText = control instanceof HTMLInputElement || control instanceof HTMLTextAreaElement;
+      if (isText && control.value !== textOf(control)) control.value = textOf(control);
+    }
+    if (element.reportValidity()) submit(new FormData(element));
   };
   return element;
 }
