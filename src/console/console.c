@@ -38,6 +38,7 @@
     X(logo, svg) \
     X(main, js) \
     X(memory, js) \
+    X(messages, js) \
     X(overview, js) \
     X(page_groups, js) \
     X(period, js) \

@@ -90,7 +90,8 @@ export function peopleTests() {
     await open(`projects/team/traffic?${WEEK}`);
     await see('112 rows; the CSV has the top 100');
     const [response] = await Promise.all([page.waitForResponse(/funnel$/), open(`projects/team/funnels?step=paid&step=piad&${WEEK}`)]);
-    await see((await response.json()).hint.replaceAll('`', ''));
+    assert.match((await response.json()).hint, /catalog/);
+    await see(/^Nobody reached step 2 .* exactly as they were sent/);
   });
 
   test('people: every number of a trend, a funnel and a cohort lists its persons', async () => {

@@ -1,10 +1,11 @@
 // What traffic, trends, funnels and retention share: the toolbar, the request and the notes around the result.
-import { can, canSave, isShared } from './api.js';
+import { anySignal, can, canSave, isShared } from './api.js';
 import { button, empty, failure, link, loading, named, notice, prose } from './components.js';
 import { div, h, replace } from './dom.js';
 import { askFilter, filterAddition, filterChips, filterFields, filtersIn } from './filters.js';
-import { capitalize, count, parseTime } from './format.js';
-import { forgetAll } from './memory.js';
+import { count, parseTime } from './format.js';
+import { forgetAll, memory } from './memory.js';
+import { inWords } from './messages.js';
 import { period, periodPicker } from './period.js';
 import { redraw } from './redraw.js';
 import { report } from './reports.js';
@@ -18,6 +19,8 @@ import { saveReport } from './saved.js';
 const WAITING_REFRESH_MS = 5000;
 /** An approximate report of this age is requested again, after as long. */
 const STALE_MS = 60000;
+const SHOWN_MAX = 100;
+const SHOWN_MS = 600000;
 const LIST = new Intl.ListFormat('en');
 const DAY_AND_TIME = new Intl.DateTimeFormat('en', {
   month: 'short',
@@ -42,13 +45,8 @@ export const noEventsYet = (project, hint) =>
 export const nothingFound = () =>
   empty('No matching events', 'Try a longer period or fewer filters.');
 
-/** What each report last showed. @type {Map<string, { controls?: Element, result: Element[] }>} */
-const shown = new Map();
-
-export function forgetResults() {
-  shown.clear();
-  forgetAll();
-}
+/** What each report last showed. @type {ReturnType<typeof memory<{ controls?: Element, result: Element[] }>>} */
+const shown = memory(SHOWN_MAX, SHOWN_MS);
 
 /** @param {string} project @param {string} name @param {Element} output @param {Element} [controls] */
 export const rememberResult = (project, name, output, controls) =>
@@ -59,7 +57,7 @@ export const rememberResult = (project, name, output, controls) =>
  * @param {string} project @param {string} name @param {boolean} [withControls]
  */
 export function lastResult(project, name, withControls) {
-  const last = shown.get(`${project}/${name}`);
+  const last = shown.recall(`${project}/${name}`);
   const copies =
     last &&
     [withControls ? last.controls : undefined, ...last.result].map((element) =>
@@ -112,7 +110,7 @@ const footLinks = (project, result) =>
  */
 export function hintNote({ hint }, details = []) {
   if (!hint) return null;
-  return isShared ? div('', details) : notice(prose(`${capitalize(hint)}.`), details);
+  return isShared ? div('', details) : notice(prose(`${inWords(hint)}.`), details);
 }
 
 /** @param {Json} result */
@@ -201,7 +199,7 @@ export function analysis(signal, project, page) {
     clearTimeout(timer);
     running.abort();
     running = new AbortController();
-    const current = AbortSignal.any([signal, running.signal]);
+    const current = anySignal(signal, running.signal);
     const params = routeParams();
     if (!quiet && !output.querySelector('.loading')) output.append(loading());
     try {

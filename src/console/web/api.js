@@ -1,5 +1,6 @@
 // Requests to the server, and the session that authenticates them.
-import { forgetAll } from './memory.js';
+import { announceChange } from './memory.js';
+import { failureText } from './messages.js';
 
 /** @typedef {Record<string, any>} Json An object from a response; /api/v1/openapi.json describes them. */
 /**
@@ -9,7 +10,7 @@ import { forgetAll } from './memory.js';
  * @property {Json | string} [body] A string is sent as it is.
  * @property {AbortSignal} [signal]
  * @property {string} [accept] The media type to ask for.
- * @property {boolean} [readOnly] Marks a POST that changes nothing. Any change makes the page forget its reports.
+ * @property {boolean} [readOnly] Marks a POST that changes nothing. Any change makes all tabs forget their reports.
  * @property {number} [allow] An error status that is returned instead of thrown.
  */
 
@@ -34,6 +35,16 @@ export const canSave = () => can('reports:write', 'project:manage');
 
 /** @param {string} project */
 export const projectPath = (project) => `/api/v1/projects/${encodeURIComponent(project)}`;
+
+/** Aborts with the first of the signals. Safari lacks AbortSignal.any before 17.4. @param {AbortSignal[]} signals */
+export function anySignal(...signals) {
+  const any = new AbortController();
+  for (const signal of signals) {
+    if (signal.aborted) any.abort();
+    signal.addEventListener('abort', () => any.abort(), { signal: any.signal });
+  }
+  return any.signal;
+}
 
 /**
  * A shared page only reads, so it can repeat a request that got 429. The random part of each wait
@@ -69,7 +80,7 @@ export async function request(
   const credentials = isShared ? 'omit' : 'same-origin';
   const init = { method, headers, signal, body: text };
   const response = await fetchWithRetries(url, { ...init, credentials }).catch(() => null);
-  if (!readOnly) forgetAll(); // a request that failed may have made its change too
+  if (!readOnly) announceChange(); // a request that failed may have made its change too
   if (!response) signal?.throwIfAborted();
   if (!response) throw new Error('The server did not respond. Check that it is running.');
   if (response.ok || response.status === allow) return response;
@@ -79,7 +90,7 @@ export async function request(
     dispatchEvent(new Event('sessionend'));
   }
   const error = await response.json().catch(() => ({}));
-  throw new Error(error.message ?? `The server responded with status ${response.status}.`, {
+  throw new Error(failureText(response.status, error.message, isShared), {
     cause: response.status,
   });
 }

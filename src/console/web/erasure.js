@@ -1,5 +1,5 @@
 // Erasing a person, and the progress and report of each erasure.
-import { api, post, projectPath } from './api.js';
+import { TOKEN_KEY, api, post, projectPath } from './api.js';
 import {
   badge,
   card,
@@ -15,6 +15,7 @@ import { ask } from './dialog.js';
 import { div, h } from './dom.js';
 import { capitalize, count, number } from './format.js';
 import { PAGE_ROWS, live, pagedTable } from './live.js';
+import { announceChange } from './memory.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -30,6 +31,7 @@ const TONES = {
 };
 
 const HIDDEN_STEPS = ['replaced_rows', 'replaced_parts', 'free_pages', 'database', 'done'];
+const POLL_MS = 1000;
 
 /** @param {string} project */
 const erasuresPath = (project) => `${projectPath(project)}/user-erasures`;
@@ -43,6 +45,16 @@ const words = (name) => capitalize(name.replaceAll('_', ' ').replace('sqlite', '
 /** @param {Json} item */
 const stateBadge = ({ state }) => badge(words(state), TONES[state]);
 
+/**
+ * Until the person is hidden, a new report still counts them. This goes on when the user leaves the page.
+ * @param {string} path Of the erasure.
+ */
+async function announceOnceHidden(path) {
+  const erasure = await api(path).catch(() => null);
+  if (erasure && HIDDEN_STEPS.includes(erasure.step)) announceChange('erasure');
+  else if (localStorage.getItem(TOKEN_KEY)) setTimeout(announceOnceHidden, POLL_MS, path);
+}
+
 /** @param {string} project @param {Json} person @param {string} name */
 export function erasePerson(project, person, name) {
   /** @param {FormData} data */
@@ -53,6 +65,7 @@ export function erasePerson(project, person, name) {
       by: 'person_id',
       physical: data.has('physical'),
     });
+    announceOnceHidden(`${erasuresPath(project)}/${id}`);
     location.replace(`#/${erasureRoute(project, id)}`);
   }
   ask(

@@ -28,6 +28,7 @@ import { div, h, replace, svg } from './dom.js';
 import { filesView } from './files.js';
 import { capitalize } from './format.js';
 import { historyView } from './history.js';
+import { refreshAll } from './live.js';
 import { overviewView } from './overview.js';
 import { forgetChoices } from './project_tabs.js';
 import { projectsView } from './projects.js';
@@ -100,7 +101,7 @@ function showSignIn(reason) {
   });
   /** @param {FormData} data */
   const submit = (data) =>
-    signIn({ key: key.value.trim(), remember: data.has('remember') }).then(route, (error) =>
+    signIn({ key: key.value, remember: data.has('remember') }).then(route, (error) =>
       replace(problem, failure(error)),
     );
   document.title = 'Sign in · Tallyman';
@@ -227,6 +228,8 @@ addEventListener('hashchange', route);
 addEventListener('sessionend', () =>
   showSignIn('Your session has ended. Sign in again to continue.'),
 );
+// A report on the screen can show the person too, and an open dialog their name.
+addEventListener('erasure', () => (app.querySelector('.stack.result') ? route() : refreshAll()));
 // Another tab signed in or out.
 addEventListener('storage', (event) => event.key === TOKEN_KEY && !isShared && location.reload());
 route();

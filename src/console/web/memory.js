@@ -11,6 +11,24 @@ export function forgetAll() {
   for (const entries of allEntries) entries.clear();
 }
 
+/** @typedef {'change' | 'erasure'} Change After an erasure, the screen is outdated too. */
+
+const otherTabs = new BroadcastChannel('tallyman.changes');
+
+/** @param {Change} change */
+function noteChange(change) {
+  forgetAll();
+  if (change === 'erasure') dispatchEvent(new Event('erasure'));
+}
+
+otherTabs.onmessage = (/** @type {{ data: Change }} */ { data }) => noteChange(data);
+
+/** Makes every tab of the console in this browser forget its results. @param {Change} [change] */
+export function announceChange(change = 'change') {
+  noteChange(change);
+  otherTabs.postMessage(change);
+}
+
 /**
  * Holds the values that were used last, each until it reaches an age.
  * @template T @param {number} entriesMax @param {number} ageMaxMs
@@ -30,6 +48,13 @@ export function memory(entriesMax, ageMaxMs) {
     return entry.value;
   }
 
+  /** @param {string} key @param {T} value @param {number} [ageMs] */
+  function set(key, value, ageMs = 0) {
+    entries.delete(key);
+    entries.set(key, { value, madeAt: Date.now() - ageMs });
+    if (entries.size > entriesMax) entries.delete([...entries.keys()][0]);
+  }
+
   /**
    * The remembered value, or else a newly loaded one.
    * @param {string} key
@@ -39,11 +64,10 @@ export function memory(entriesMax, ageMaxMs) {
     const known = recall(key);
     if (known !== undefined) return known;
     const startEpoch = epoch;
-    const { value, keep, ageMs = 0 } = await load();
-    if (keep && epoch === startEpoch) entries.set(key, { value, madeAt: Date.now() - ageMs });
-    if (entries.size > entriesMax) entries.delete([...entries.keys()][0]);
+    const { value, keep, ageMs } = await load();
+    if (keep && epoch === startEpoch) set(key, value, ageMs);
     return value;
   }
 
-  return { recall, get };
+  return { recall, set, get };
 }

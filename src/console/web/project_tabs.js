@@ -1,10 +1,11 @@
 // The tabs of a project or a shared link. Those for operating a project are below one tab, Manage.
-import { forgetResults, lastResult } from './analysis.js';
+import { lastResult } from './analysis.js';
 import { can } from './api.js';
 import { badge, failure, loading, stats, time } from './components.js';
 import { div, h, patch, replace } from './dom.js';
 import { capitalize, compact, number, relative } from './format.js';
 import { live } from './live.js';
+import { forgetAll } from './memory.js';
 import { setDefaultZone, withPeriodOf } from './period.js';
 import { problemList } from './problems.js';
 import { deliveries, projectStatus } from './reports.js';
@@ -79,7 +80,7 @@ function tabLinks(signal, route, tabs, current) {
 export function forgetChoices() {
   choices.clear();
   deliveries.clear();
-  forgetResults();
+  forgetAll();
 }
 
 /**

@@ -1,6 +1,7 @@
 // The card with the pages that come after and before the selected one. It needs a report of its
 // own, so the other cards do not wait for it.
 import { sampleText } from './analysis.js';
+import { anySignal } from './api.js';
 import { card, failure, loading } from './components.js';
 import { div } from './dom.js';
 import { filtersIn } from './filters.js';
@@ -34,7 +35,7 @@ export function neighbourCards(signal) {
     /** @type {NonNullable<typeof latest>} */
     const attempt = (latest = { owner, running: new AbortController() });
     try {
-      attempt.lists = await view.load(KEYS, AbortSignal.any([signal, attempt.running.signal]));
+      attempt.lists = await view.load(KEYS, anySignal(signal, attempt.running.signal));
     } catch (error) {
       attempt.error = error;
     }

@@ -1,5 +1,6 @@
 // The trend report: a measure of events over time.
 import { nothingFound } from './analysis.js';
+import { anySignal } from './api.js';
 import { SERIES_MAX, intervalChart } from './chart.js';
 import { button, card, named, table } from './components.js';
 import { csvButton } from './csv.js';
@@ -85,7 +86,7 @@ function showPersons(catalog, result, params, request, selected) {
     ({ value, start } = { value, start, ...change });
     running.abort();
     running = new AbortController();
-    const signal = AbortSignal.any([catalog.signal, running.signal]);
+    const signal = anySignal(catalog.signal, running.signal);
     const row = [...result.totals, ...result.points].find(
       (each) => each.value === value && each.start === start,
     );
