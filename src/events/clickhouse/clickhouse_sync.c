@@ -3,7 +3,8 @@
  *
  * Each attempt has a time limit, which grows, because all replicas may be behind after a large
  * insert. ClickHouse enforces it too, so abandoned syncs do not pile up there. The replica that
- * failed last is avoided for a while: a load balancer may well pick it again and again. */
+ * failed last is avoided for a while: a load balancer may well pick it again and again. It also keeps
+ * picking a frozen replica, until its health checks have failed. */
 #include <stdio.h>
 #include <sys/param.h>
 
@@ -124,15 +125,16 @@ static uint64_t ask_server(struct sync *sync)
     return (uint64_t)server;
 }
 
-static void avoid_server(struct sync *sync)
+/* A silent server has no known name. It is avoided because each pick then asks for one first. */
+static void avoid_server(struct sync *sync, bool timed_out)
 {
     struct lag *lag = &lags[shard_index(&sync->c->to)];
     /* Without ClickHouse's own error, the server would not respond now either. */
     uint64_t server = sync->r->code > 0 ? ask_server(sync) : 0;
 
-    if (server != 0) {
+    if (server != 0 || timed_out) {
         lag->avoided = server;
-        lag->refuses_inserts = sync->r->code != CODE_TIMEOUT;
+        lag->refuses_inserts = !timed_out;
         lag->until_ms = now_ms() + AVOID_MS;
     }
     clickhouse_reconnect(sync->c);
@@ -154,13 +156,14 @@ static bool pick_server(struct sync *sync)
         if (!pick_any(sync)) {
             return false;
         }
-        uint64_t server = ask_server(sync);
+        uint64_t asked_ms = now_ms(), server = ask_server(sync);
 
         if (server != 0 && server != lag->avoided) {
             return true;
         }
         clickhouse_reconnect(sync->c);
-        if (server == 0) {
+        bool is_silent = now_ms() - asked_ms >= FIRST_MS_MIN;
+        if (server == 0 && !is_silent) {
             break;
         }
     }
@@ -303,7 +306,7 @@ static bool sync_any(struct sync *sync)
         if (outcome == SYNCED || outcome == REFUSED) {
             break;
         }
-        avoid_server(sync);
+        avoid_server(sync, outcome == TIMED_OUT);
         if (outcome == UNAVAILABLE) {
             failures++;
             continue;

@@ -75,6 +75,28 @@ def test_a_balancer_that_sends_every_first_sync_to_the_lagging_replica_is_overco
     assert site.rows("event") == [{"event": "corrected"}]
 
 
+def test_a_balancer_that_keeps_picking_a_frozen_replica_is_overcome(make_server, replicas):
+    """Its health checks take half a minute to fail. Here, it gets every first sync and two in three questions for a name."""
+    def hold(parameters, body):
+        is_first = "session_check" not in parameters
+        if frozen and is_first and (body.startswith(b"SYSTEM SYNC") or b"AS server" in body and next(turns)):
+            thawed.wait()
+        return body
+
+    frozen, thawed, turns = False, threading.Event(), itertools.cycle([True, True, False])
+    with Relay(replicas[0]) as relay, contextlib.ExitStack() as stack:
+        stack.callback(thawed.set)
+        relay.rewrite = hold
+        site = connect(make_server, replicas, "--query-table", "off", url=relay.url)
+        [ann] = site.deliver(views("ann"))
+        frozen = True
+        site.change(ann, event="corrected")
+        wait_for(lambda: site.delivery()["pending_mutations"] == 0 or "clickhouse_degraded" in site.server.log)
+        assert "clickhouse_degraded" not in site.server.log
+    replicas.heal()
+    assert site.rows("event") == [{"event": "corrected"}]
+
+
 def erase_until_it_waits(site, user):
     """Stops `person erase` once it waits for a replica, and returns what it has said."""
     log = site.server.data.parent / "erase.log"
