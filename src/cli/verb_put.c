@@ -46,32 +46,6 @@ static bool take_metadata(struct tus_job *j, const struct arg_texts *options)
     return true;
 }
 
-/* Returns how many receipts were printed. With j->defer, appends the files to *later instead. */
-static size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct buf *later)
-{
-    struct put_ahead *ahead = j->spool == NULL ? put_ahead_new(j, c) : NULL;
-    struct slice rest = files;
-    size_t printed = 0;
-
-    for (const char *path, *name; put_input_next(&rest, &path, &name); files = rest) {
-        struct tus_attempt *sent = put_ahead_take(ahead, files);
-
-        j->deferred = false;
-        if (sent == NULL && interrupt_came()) {
-            tus_job_skip(j, j->spool != NULL ? "-" : path);
-            continue;
-        }
-        bool done = sent != NULL ? tus_job_finish(j, c, path, sent) : tus_job_put(j, c, path, name);
-        if (j->deferred) {
-            put_input_append(later, path, name);
-        } else if (done) {
-            printed++;
-        }
-    }
-    put_ahead_free(ahead);
-    return printed;
-}
-
 static void report_unfinished(const struct tus_job *j, size_t missing, size_t count, bool saved)
 {
     bool custom = saved && j->session_given != NULL;

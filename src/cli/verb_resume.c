@@ -11,6 +11,7 @@
 #include "base/ensure.h"
 #include "cli/verbs.h"
 #include "client/client.h"
+#include "client/put_ahead.h"
 #include "client/put_list.h"
 #include "client/tus_job.h"
 #include "os/os.h"
@@ -74,18 +75,27 @@ struct resume {
     struct buf tried; /* keys of the listed files, so that no file is tried twice */
 };
 
-static bool resume_listed(void *ctx, const struct tus_session *file)
+static bool resume_listed(void *ctx, const struct tus_session *target, struct slice files)
 {
     struct resume *r = ctx;
-    char key[PUT_KEY_SIZE];
+    struct tus_session entry = *target;
+    struct slice rest = files;
+    size_t count = 0;
 
-    put_key(file, key);
-    buf_put(&r->tried, key, sizeof key);
-    if (interrupt_came()) {
-        tus_job_skip(r->job, file->file);
-        return false;
+    for (const char *file, *filename; put_input_next(&rest, &file, &filename); count++) {
+        char key[PUT_KEY_SIZE];
+
+        (void)snprintf(entry.file, sizeof entry.file, "%s", file);
+        (void)snprintf(entry.filename, sizeof entry.filename, "%s", filename);
+        put_key(&entry, key);
+        buf_put(&r->tried, key, sizeof key);
     }
-    return tus_job_put_listed(r->job, file);
+    struct client *c = tus_job_open_listed(r->job, target, files);
+    r->job->listed = target;
+    bool done = c != NULL && put_each(r->job, c, files, NULL) == count;
+    r->job->listed = NULL;
+    client_close(c);
+    return done;
 }
 
 static bool resume_unlisted(const struct resume *r, const char *path)

@@ -34,7 +34,8 @@ struct put_ahead {
     unsigned refusals_known; /* how many of those were started before the window last narrowed */
 };
 
-struct put_ahead *put_ahead_new(const struct tus_job *j, const struct client *c)
+/* NULL without memory; the other functions then send nothing ahead. */
+static struct put_ahead *put_ahead_new(const struct tus_job *j, const struct client *c)
 {
     struct put_ahead *a = calloc(1, sizeof *a);
 
@@ -109,7 +110,9 @@ static void await(struct flight *f)
     }
 }
 
-struct tus_attempt *put_ahead_take(struct put_ahead *a, struct slice files)
+/* Call it for each file in turn, with the list from that file on. Returns the file if the server
+ * has accepted it, for tus_job_finish, and NULL if the caller has to send it. */
+static struct tus_attempt *put_ahead_take(struct put_ahead *a, struct slice files)
 {
     if (a == NULL) {
         return NULL;
@@ -146,11 +149,37 @@ struct tus_attempt *put_ahead_take(struct put_ahead *a, struct slice files)
     return NULL;
 }
 
-void put_ahead_free(struct put_ahead *a)
+/* Only after the last file was taken. */
+static void put_ahead_free(struct put_ahead *a)
 {
     ensure(a == NULL || a->count == 0);
     for (unsigned i = 0; a != NULL && i < FLIGHTS_MAX; i++) {
         client_close(a->flights[i].client);
     }
     free(a);
+}
+
+size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct buf *later)
+{
+    struct put_ahead *ahead = j->spool == NULL ? put_ahead_new(j, c) : NULL;
+    struct slice rest = files;
+    size_t printed = 0;
+
+    for (const char *path, *name; put_input_next(&rest, &path, &name); files = rest) {
+        struct tus_attempt *sent = put_ahead_take(ahead, files);
+
+        j->deferred = false;
+        if (sent == NULL && interrupt_came()) {
+            tus_job_skip(j, j->spool != NULL ? "-" : path);
+            continue;
+        }
+        bool done = sent != NULL ? tus_job_finish(j, c, path, sent) : tus_job_put(j, c, path, name);
+        if (j->deferred) {
+            put_input_append(later, path, name);
+        } else if (done) {
+            printed++;
+        }
+    }
+    put_ahead_free(ahead);
+    return printed;
 }

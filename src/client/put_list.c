@@ -204,24 +204,39 @@ static int collect_key(void *ctx, const char *name)
     return keys->text.failed ? -ENOMEM : 0;
 }
 
+static bool visit_files(const struct list *l, struct buf *files, put_list_fn *visit, void *ctx)
+{
+    if (files->failed) {
+        output_error("resume", "out of memory");
+    }
+    bool done = !files->failed && (files->len == 0 || visit(ctx, &l->file, buf_slice(files)));
+
+    buf_free(files);
+    return done;
+}
+
 static bool resume_list(struct list *l, const char *dir, put_list_fn *visit, void *ctx)
 {
     const struct slice entries = l->rest;
+    struct buf waiting = {.limit = PUT_LIST_BYTES_MAX}, changed = {.limit = PUT_LIST_BYTES_MAX};
     bool complete = true;
 
     while (list_next(l)) {
         if (l->too_long) {
             output_error("resume", "%.200s: its name is too long", l->file.file);
+            complete = false;
+        } else if (!is_done(dir, &l->file)) {
+            put_input_append(&waiting, l->file.file, l->file.filename);
         }
-        complete = !l->too_long && (is_done(dir, &l->file) || visit(ctx, &l->file)) && complete;
     }
+    complete = visit_files(l, &waiting, visit, ctx) && complete;
     /* Last, because the uploads and waits above can take hours. */
     for (l->rest = entries; list_next(l);) {
         if (put_forget_if_changed(dir, &l->file)) {
-            complete = visit(ctx, &l->file) && complete;
+            put_input_append(&changed, l->file.file, l->file.filename);
         }
     }
-    return complete;
+    return visit_files(l, &changed, visit, ctx) && complete;
 }
 
 bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx)

@@ -19,9 +19,10 @@ void put_key(const struct tus_session *s, char key[PUT_KEY_SIZE]);
 /* Saves and locks a list of put_input entries for the server and project of *target. */
 int put_list_save(const char *dir, const struct tus_session *target, struct slice files,
                   struct tus_kept *kept, bool *existed, struct err *e) MUST_CHECK;
-/* Visits each listed file that is not accepted yet, or has changed since. False if a list is in use
- * or unreadable, which is reported, or if a visit returned false. */
-typedef bool put_list_fn(void *ctx, const struct tus_session *file);
+/* Visits each list's files that are not accepted yet, and then those that have changed since, as
+ * put_input entries. False if a list is in use or unreadable, which is reported, or if a visit
+ * returned false. */
+typedef bool put_list_fn(void *ctx, const struct tus_session *target, struct slice files);
 bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx);
 /* Removes finished lists and unneeded KEY.done files. Returns how many files idle lists await. */
 size_t put_list_clean(const char *dir);

@@ -448,7 +448,11 @@ static void attempt(const struct tus_job *j, struct tus_attempt *a, const char *
                     const char *filename)
 {
     struct tus_session *s = &a->upload.session;
-    if (!tus_job_target(j, a->upload.client, s) || !tus_job_absolute(file, s->file) ||
+    if (j->listed != NULL) {
+        *s = *j->listed;
+    }
+    if ((j->listed == NULL && !tus_job_target(j, a->upload.client, s)) ||
+        !tus_job_absolute(file, s->file) ||
         snprintf(s->filename, sizeof s->filename, "%s", filename) > TUS_FILENAME_MAX) {
         (void)err_set(&a->upload.err, ERR_USAGE, "%.200s: a name or path is too long",
                       a->content.name);
@@ -502,21 +506,18 @@ static int open_client(const struct tus_job *j, const struct tus_session *s, str
     return client_open(c, &target, e);
 }
 
-bool tus_job_put_listed(struct tus_job *j, const struct tus_session *file)
+struct client *tus_job_open_listed(const struct tus_job *j, const struct tus_session *target,
+                                   struct slice files)
 {
     struct client *c;
     struct err e = {0};
-    struct tus_attempt a;
-    if (open_client(j, file, &c, &e) != 0) {
-        return fail_file(j, file->file, TUS_CODE_SESSION, &e);
+    if (open_client(j, target, &c, &e) == 0) {
+        return c;
     }
-    begin_attempt(&a, c, file->file, false);
-    a.upload.session = *file;
-    send_file(j, &a);
-    bool done = report(j, &a);
-    tus_attempt_free(&a);
-    client_close(c);
-    return done;
+    for (const char *file, *filename; put_input_next(&files, &file, &filename);) {
+        (void)fail_file(j, file, TUS_CODE_SESSION, &e);
+    }
+    return NULL;
 }
 
 static bool resume_content(const struct tus_job *j, struct tus_upload *u, struct tus_kept *kept)

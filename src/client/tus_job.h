@@ -14,10 +14,11 @@ struct tus_job {
     bool defer;     /* leave an accepted file's session for a second call to wait for and print */
     bool deferred;  /* the last file was left so */
     bool resumable; /* a file got further than a mistake in the command allows */
-    const char *spool;         /* the copy of standard input, if that is the file */
-    struct buf dir;            /* where sessions are; empty: none are kept */
-    struct buf deferred_files; /* as put_input_append writes them */
-    size_t deferred_count;     /* those that still await their second call */
+    const struct tus_session *listed; /* of resume: the target that the current list names */
+    const char *spool;                /* the copy of standard input, if that is the file */
+    struct buf dir;                   /* where sessions are; empty: none are kept */
+    struct buf deferred_files;        /* as put_input_append writes them */
+    size_t deferred_count;            /* those that still await their second call */
 
     char metadata[TUS_METADATA_MAX + 1]; /* put --meta, encoded */
 };
@@ -67,8 +68,9 @@ bool tus_job_finish(struct tus_job *j, struct client *c, const char *file, struc
 void tus_attempt_free(struct tus_attempt *a);
 /* Reports that the file failed before it could be sent. */
 void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e);
-/* The same as tus_job_put for an entry of a saved list, which names its own server and project. */
-bool tus_job_put_listed(struct tus_job *j, const struct tus_session *file);
+/* Connects to the server of a saved list. NULL after reporting each of the files as failed. */
+struct client *tus_job_open_listed(const struct tus_job *j, const struct tus_session *target,
+                                   struct slice files);
 /* Clears *s and sets its server, project, metadata and `verified`. False if one is too long. */
 bool tus_job_target(const struct tus_job *j, const struct client *c, struct tus_session *s);
 /* Goes on with the upload of a session. False: the reason is on standard error. */

@@ -1,4 +1,4 @@
-"""`tallyman put` keeps several small files in flight."""
+"""`tallyman put` and `resume` keep several small files in flight."""
 import json
 import signal
 import threading
@@ -20,7 +20,8 @@ def small_files(sender, count):
     return [sender.file(f"f{n:03}", b"x" * (n + 1)) for n in range(count)]
 
 
-def test_eight_are_in_flight_and_receipts_stay_in_order(sender):
+@pytest.mark.parametrize("command", ["put", "resume"])
+def test_eight_are_in_flight_and_receipts_stay_in_order(sender, command):
     files, all_arrived, answered = small_files(sender, 9), threading.Barrier(8), threading.Event()
 
     def hold(request):
@@ -33,8 +34,13 @@ def test_eight_are_in_flight_and_receipts_stay_in_order(sender):
             answered.set()
 
     with FakeTus() as fake:
+        if command == "resume":
+            fake.faults.extend([("POST", Instead(500, text("ERR_INTERNAL")))] * 100)
+            assert sender.put(fake, "--retry", "0", *files).returncode == 1
+            fake.faults.clear()
+            fake.requests.clear()
         fake.before_body = hold
-        result = sender.put(fake, *files)
+        result = sender.put(fake, *files) if command == "put" else sender.run("resume")
     assert result.returncode == 0 and [r["size_bytes"] for r in receipts(result)] == list(range(1, 10))
     assert sorted(fake.log()) == ["PATCH"] * 9 + ["POST"] * 9 and sender.left() == []
     assert not any(request.headers.get("expect") for request in fake.requests)
