@@ -7,6 +7,7 @@
 #include "events/query/gate.h"
 #include "events/query/loop.h"
 #include "events/query/shard_sql.h"
+#include "events/schema/sql.h"
 #include "events/schema/views.h"
 #include "events/table/query_table.h"
 #include "os/os.h"
@@ -88,16 +89,16 @@ static void blame_shard(struct manage_query *q)
     manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, e.text);
 }
 
-/* Sends `verb` and the statement. True if a->response is a complete 200 of at most bytes_max.
- * Otherwise the query has failed. */
-static bool post(struct attempt *a, const char *verb, struct slice sql, const char *format,
-                 uint64_t bytes_max)
+/* Sends `verb` and the statement, for this database's views. True if a->response is a complete 200
+ * of at most bytes_max. Otherwise the query has failed. */
+static bool post_for(struct attempt *a, const char *database, const char *verb, struct slice sql,
+                     const char *format, uint64_t bytes_max)
 {
     struct manage_query *q = a->q;
     struct buf text = {0};
 
     buf_put_cstr(&text, verb);
-    database_rename_query(&text, sql, q->m->query.readers->writer.database);
+    database_rename_query(&text, sql, database);
     uint64_t limit_ms = q->m->query.time_ms, spent = spent_ms(a);
     const struct reader_request request = {
         .sql = buf_slice(&text),
@@ -131,6 +132,29 @@ static bool post(struct attempt *a, const char *verb, struct slice sql, const ch
     return q->code == 0;
 }
 
+static bool post(struct attempt *a, const char *verb, struct slice sql, const char *format,
+                 uint64_t bytes_max)
+{
+    return post_for(a, a->q->m->query.readers->writer.database, verb, sql, format, bytes_max);
+}
+
+/* Another database's name and the rewrite for shards both move the error, so ClickHouse parses the
+ * statement again as it was written. */
+static void locate_syntax_error(struct attempt *a)
+{
+    struct manage_query *q = a->q;
+    struct slice written = sql_trim(buf_slice(&q->sql));
+    char reason[GATE_REASON_BYTES];
+
+    if (gate_text(written, reason)) {
+        (void)post_for(a, EVENTS_DATABASE, GATE_EXPLAIN, written, "TSVRaw", TREE_BYTES_MAX);
+    }
+    if (!q->text.failed) {
+        gate_correct_position(q->text.ptr);
+        q->text.len = strlen(q->text.ptr) + 1;
+    }
+}
+
 static bool passes_gate(void *ctx, struct slice sql)
 {
     struct attempt *a = ctx;
@@ -139,7 +163,10 @@ static bool passes_gate(void *ctx, struct slice sql)
 
     database_of_views(a->q->m->query.readers->writer.database, views);
     if (gate_text(sql, reason)) {
-        if (!post(a, "EXPLAIN AST ", sql, "TSVRaw", TREE_BYTES_MAX)) {
+        if (!post(a, GATE_EXPLAIN, sql, "TSVRaw", TREE_BYTES_MAX)) {
+            if (a->q->clickhouse == CODE_SYNTAX_ERROR) {
+                locate_syntax_error(a);
+            }
             return false;
         }
         struct slice tree = buf_slice(&a->response.body);
@@ -147,8 +174,8 @@ static bool passes_gate(void *ctx, struct slice sql)
             return true;
         }
     }
-    buf_printf(&message, "Code: %d. DB::Exception: %s. (ACCESS_DENIED)", CODE_ACCESS_DENIED,
-               reason);
+    unsigned code = gate_code(reason);
+    buf_printf(&message, "Code: %u. DB::Exception: %s. (%s)", code, reason, code_name(code));
     manage_query_refused(a->q, 403, 0, buf_slice(&message));
     buf_free(&message);
     return false;

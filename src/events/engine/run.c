@@ -241,13 +241,13 @@ bool run_gate(struct library_conn *c, struct slice sql, const struct library_par
     bool ok;
 
     if (!gate_text(sql, reason)) {
-        query_fail(e, CODE_ACCESS_DENIED, "%s", reason);
+        query_fail(e, gate_code(reason), "%s", reason);
         return false;
     }
     if (!gate_class(c, sql, e)) {
         return false;
     }
-    buf_put_cstr(&explain, "EXPLAIN AST ");
+    buf_put_cstr(&explain, GATE_EXPLAIN);
     buf_put_slice(&explain, sql);
     if (explain.failed) {
         buf_free(&explain);
@@ -256,7 +256,9 @@ bool run_gate(struct library_conn *c, struct slice sql, const struct library_par
     }
     library_run(c, buf_slice(&explain), SLICE("TSVRaw"), params, &a);
     ok = !run_failed(&a, e);
-    if (ok && !gate_tree(a.data, reason)) {
+    if (!ok) {
+        gate_correct_position(e->text);
+    } else if (!gate_tree(a.data, reason)) {
         query_fail(e, CODE_ACCESS_DENIED, "%s", reason);
         ok = false;
     }

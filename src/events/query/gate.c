@@ -21,7 +21,12 @@
  * Answers only: everything here says yes or no. */
 #include "events/query/gate.h"
 
+#include <stdio.h>
+#include <stdlib.h>
+
 #include "base/buf.h"
+#include "base/text.h"
+#include "events/schema/code.h"
 #include "events/schema/property_schema.h"
 #include "events/schema/sql.h"
 
@@ -157,6 +162,19 @@ static const char *const plain_types[] = {
     "Date32", "DateTime", "DateTime64", "UUID",    "Nullable", "Array",
 };
 
+/* The first words of ClickHouse's other statements. They only choose the error: any other word is
+ * refused too, as a mistake. */
+static const char *const other_statements[] = {
+    "ALTER",      "ATTACH",  "BACKUP",   "BEGIN",    "CHECK",    "COMMIT", "COPY",     "CREATE",
+    "DEALLOCATE", "DELETE",  "DESC",     "DESCRIBE", "DETACH",   "DROP",   "EXCHANGE", "EXECUTE",
+    "EXISTS",     "FROM",    "GRANT",    "INSERT",   "KILL",     "MOVE",   "OPTIMIZE", "PREPARE",
+    "RENAME",     "REPLACE", "RESTORE",  "REVOKE",   "ROLLBACK", "SET",    "SHOW",     "SNAPSHOT",
+    "START",      "SYSTEM",  "TRUNCATE", "UNDROP",   "UPDATE",   "USE",    "WATCH",    NULL};
+
+#define SYNTAX_ERROR      "Syntax error: "
+#define AT_POSITION       "failed at position "
+#define TOKEN_BYTES_SHOWN 30u
+
 #define COUNT(list) (sizeof(list) / sizeof(list)[0])
 
 static bool is_among(struct slice s, const char *const *list, size_t count, bool prefix)
@@ -184,6 +202,75 @@ static bool refuse(char reason[GATE_REASON_BYTES], const char *what, struct slic
     return false;
 }
 
+/* Words it like ClickHouse, whose positions and columns count bytes from 1. */
+static bool refuse_syntax(char reason[GATE_REASON_BYTES], struct slice sql, struct slice token,
+                          const char *why)
+{
+    size_t offset = (size_t)(token.ptr - sql.ptr), line = 1, column = 1;
+    struct slice shown = text_shorten(token, TOKEN_BYTES_SHOWN);
+    char text[GATE_REASON_BYTES];
+
+    for (size_t i = 0; i < offset; i++) {
+        line += sql.ptr[i] == '\n';
+        column = sql.ptr[i] == '\n' ? 1 : column + 1;
+    }
+    for (size_t i = 0; i < shown.len; i++) {
+        shown.len = (unsigned char)shown.ptr[i] < 0x20 ? i : shown.len;
+    }
+    (void)snprintf(text, sizeof text, SYNTAX_ERROR AT_POSITION "%zu (%.*s) (line %zu, col %zu): %s",
+                   offset + 1, (int)shown.len, shown.ptr, line, column, why);
+    return refuse(reason, text, (struct slice){0});
+}
+
+/* The quote or comment that has no end, or else the end. */
+static struct sql_token last_token(struct slice sql)
+{
+    struct sql_reader r = {sql};
+    struct sql_token t = sql_next(&r);
+
+    while (t.kind != SQL_END && t.kind != SQL_BROKEN) {
+        t = sql_next(&r);
+    }
+    return t;
+}
+
+unsigned gate_code(const char *reason)
+{
+    return slice_starts(slice_cstr(reason), SLICE(SYNTAX_ERROR)) ? CODE_SYNTAX_ERROR
+                                                                 : CODE_ACCESS_DENIED;
+}
+
+/* Takes the length of GATE_EXPLAIN off the number at `digits`. Returns the number as it was. */
+static unsigned long shift_number(char *digits)
+{
+    char *end, lower[24];
+    unsigned long number = *digits >= '1' && *digits <= '9' ? strtoul(digits, &end, 10) : 0;
+
+    if (number > strlen(GATE_EXPLAIN)) {
+        size_t len = (size_t)snprintf(lower, sizeof lower, "%lu", number - strlen(GATE_EXPLAIN));
+
+        memmove(digits + len, end, strlen(end) + 1);
+        memcpy(digits, lower, len);
+    }
+    return number;
+}
+
+void gate_correct_position(char *error)
+{
+    static const char first_line[] = "(line 1, col ";
+    char *found = strstr(error, AT_POSITION), place[sizeof first_line + 24];
+
+    if (found == NULL) {
+        return;
+    }
+    (void)snprintf(place, sizeof place, "%s%lu)", first_line,
+                   shift_number(found + strlen(AT_POSITION)));
+    found = strstr(found, place);
+    if (found != NULL) {
+        (void)shift_number(found + strlen(first_line));
+    }
+}
+
 bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
 {
     struct sql_shape shape;
@@ -198,8 +285,14 @@ bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
     sql_shape(sql, &shape);
     first = (struct sql_token){.kind = SQL_WORD, .text = shape.first};
     if (shape.odd_name) {
-        return refuse(reason,
-                      "a name contains a backslash or control character, or a quote is not closed",
+        struct sql_token last = last_token(sql);
+
+        if (last.kind == SQL_BROKEN) {
+            return refuse_syntax(reason, sql, last.text,
+                                 last.text.ptr[0] == '/' ? "a comment is not closed"
+                                                         : "a quote is not closed");
+        }
+        return refuse(reason, "a name contains a backslash or control character",
                       (struct slice){0});
     }
     if (sql_is_word(&first, "EXPLAIN")) {
@@ -209,6 +302,12 @@ bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
     }
     if (!sql_is_word(&first, "SELECT") && !sql_is_word(&first, "WITH") &&
         !slice_eq(shape.first, SLICE("("))) {
+        if (shape.first.len == 0) {
+            return refuse(reason, SYNTAX_ERROR "the statement is empty", (struct slice){0});
+        }
+        if (!sql_is_any(&first, other_statements)) {
+            return refuse_syntax(reason, sql, shape.first, "a query starts with SELECT or WITH");
+        }
         return refuse(reason, "only SELECT statements are allowed, not ", shape.first);
     }
     if (shape.format.len != 0) {

@@ -17,6 +17,15 @@
 
 /* Of the text alone: begins with SELECT, WITH or '('; no odd names; not too long. */
 bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES]);
+/* ClickHouse's error code for a reason: a syntax error, or access denied. */
+unsigned gate_code(const char *reason);
+
+/* Precedes the statement when the engine is asked for its tree. */
+#define GATE_EXPLAIN "EXPLAIN AST "
+/* Makes a syntax error's position count from the statement instead of from GATE_EXPLAIN. `error` is
+ * a C string, and does not grow. */
+void gate_correct_position(char *error);
+
 /* Of EXPLAIN AST's answer as TSVRaw: one SELECT without FORMAT, INTO or SETTINGS, made of known
  * kinds of nodes, without functions and table functions that reach beyond the rows. */
 bool gate_tree(struct slice tree, char reason[GATE_REASON_BYTES]);

@@ -49,3 +49,33 @@ def test_a_long_filter_is_named_and_raises_no_problem(shop):
         assert response.status == 400 and b"filters.referrer is too long" in response.body, response.body
         assert b"204800 bytes" in response.body
     assert b"query_table_unused" not in shop.request("GET", "/api/v1/status").body
+
+
+@pytest.mark.parametrize("sql, wrong", [
+    ("SELECT event FROM events WHER x y", "x y"),
+    ("  SELECT event,\n  count() FROM q.events\nGROUP BY event ORDER BY 2 DESK", "DESK"),
+    ("SELECT event FROM events WHERE event IN (SELECT event FROM events) AND 1 2", "2"),
+    ("SELECT JSONExtractString(properties, '$browser') AS b c FROM sessions", "c FROM"),
+    ("SELEC event FROM events", "SELEC"),
+    ("SELECT event FROM events\nWHERE event = 'signup", "'signup"),
+    ("SELECT 1 /* and", "/* and"),
+])
+def test_a_syntax_error_has_the_position_in_the_users_text(shop, sql, wrong):
+    error, offset = shop.request("POST", "query", {"sql": sql}).json, sql.rindex(wrong)
+    assert error["code"] == 62 and error["message"].endswith("(SYNTAX_ERROR)"), error
+    assert f"failed at position {offset + 1} (" in error["message"] and "EXPLAIN" not in error["message"]
+    line, column = sql.count("\n", 0, offset) + 1, offset - sql.rfind("\n", 0, offset)
+    assert "(line " not in error["message"] and line == 1 or f"(line {line}, col {column})" in error["message"]
+
+
+def test_a_text_in_double_quotes_gets_a_hint(shop):
+    def message(condition):
+        return shop.request("POST", "query", {"sql": f"SELECT count() FROM events WHERE {condition}"}).json["message"]
+
+    for condition in ('event = "signup"', 'event != "$pageview"', 'event IN ("$pageview", "b")', 'event LIKE "sign%"',
+                      'distinct_id = "ann@example.com"', 'event = "Signed up"',
+                      "JSONExtractString(properties, \"plan\") = 'pro'"):
+        assert "Hint: double quotes name a column" in message(condition), condition
+    assert "Hint: person_id is a column of person_events" in message("\"person_id\" = 'a'")
+    assert "Hint" not in message('"event" = signup')
+    assert shop.request("POST", "query", {"sql": "DROP TABLE events"}).json["code"] == 497

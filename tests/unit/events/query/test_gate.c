@@ -47,17 +47,17 @@ static void test_texts_that_do_not(void **state)
     struct buf big = {0};
 
     (void)state;
-    text_refused(SLICE(""), "only SELECT");
-    text_refused(SLICE("-- SELECT"), "only SELECT");
+    text_refused(SLICE(""), "is empty");
+    text_refused(SLICE("-- SELECT"), "is empty");
     text_refused(SLICE("SET ROLE ALL"), "not SET");
     text_refused(SLICE("/* SELECT */ SET ROLE ALL"), "not SET");
-    text_refused(SLICE("selects 1"), "only SELECT");
-    text_refused(SLICE("'SELECT'"), "only SELECT");
-    text_refused(SLICE("`SELECT` 1"), "only SELECT");
+    text_refused(SLICE("selects 1"), "starts with SELECT");
+    text_refused(SLICE("'SELECT'"), "starts with SELECT");
+    text_refused(SLICE("`SELECT` 1"), "starts with SELECT");
     text_refused(SLICE("FROM x SELECT 1"), "not FROM");
-    text_refused(SLICE("1 + 1"), "only SELECT");
-    text_refused(SLICE(";SELECT 1"), "only SELECT");
-    text_refused(SLICE("\xef\xbb\xbfSELECT 1"), "only SELECT");
+    text_refused(SLICE("1 + 1"), "starts with SELECT");
+    text_refused(SLICE(";SELECT 1"), "starts with SELECT");
+    text_refused(SLICE("\xef\xbb\xbfSELECT 1"), "starts with SELECT");
     text_refused(SLICE("SELECT 1 FORMAT CSV"), "FORMAT CSV");
     text_refused(SLICE("SELECT `a\\b`"), "backslash");
     text_refused(SLICE("SELECT \"a\nb\""), "control");
@@ -69,6 +69,25 @@ static void test_texts_that_do_not(void **state)
     }
     text_refused(buf_slice(&big), "too long");
     buf_free(&big);
+}
+
+static void test_syntax_errors_have_the_statements_position(void **state)
+{
+    char first[] = "Syntax error: failed at position 101 (x) (line 1, col 101): x";
+    char later[] = "Syntax error: failed at position 22 (x) (line 2, col 22): x";
+    char reason[GATE_REASON_BYTES];
+
+    (void)state;
+    gate_correct_position(first);
+    assert_string_equal(first, "Syntax error: failed at position 89 (x) (line 1, col 89): x");
+    gate_correct_position(later);
+    assert_string_equal(later, "Syntax error: failed at position 10 (x) (line 2, col 22): x");
+    assert_false(gate_text(SLICE("SELECT 1,\n 'a\nb"), reason));
+    assert_string_equal(
+        reason, "Syntax error: failed at position 12 ('a) (line 2, col 2): a quote is not closed");
+    assert_int_equal(gate_code(reason), 62);
+    assert_false(gate_text(SLICE("drop table events"), reason));
+    assert_int_equal(gate_code(reason), 497);
 }
 
 #define ROOT   "SelectWithUnionQuery (children 1)\n"
@@ -181,9 +200,13 @@ static void test_reasons(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_texts_that_pass), cmocka_unit_test(test_texts_that_do_not),
-        cmocka_unit_test(test_trees_that_pass), cmocka_unit_test(test_trees_that_do_not),
-        cmocka_unit_test(test_depth),           cmocka_unit_test(test_reasons),
+        cmocka_unit_test(test_texts_that_pass),
+        cmocka_unit_test(test_texts_that_do_not),
+        cmocka_unit_test(test_syntax_errors_have_the_statements_position),
+        cmocka_unit_test(test_trees_that_pass),
+        cmocka_unit_test(test_trees_that_do_not),
+        cmocka_unit_test(test_depth),
+        cmocka_unit_test(test_reasons),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
