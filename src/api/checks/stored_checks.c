@@ -38,12 +38,16 @@ struct check {
     "SELECT p.name, min(t.kind || ' ' || t.name || " note ") || iif(count(*) > 1,"           \
     " printf(', and %d more', count(*) - 1), '')" OF_PROJECTS("pipelines") " AND " condition \
                                                                            " GROUP BY p.name"
-#define FILES_IN(packages, deliveries)                                                             \
-    "SELECT t.project, printf('%d file%s%s', sum(member_count), iif(sum(member_count) = 1, '',"    \
-    " 's'), iif(max(error) = '', '', ': ' || max(error))) FROM (SELECT project, package_id,"       \
-    " build_error AS error FROM packages WHERE " packages " UNION ALL SELECT project, package_id," \
-    " last_error FROM deliveries WHERE " deliveries ") t CROSS JOIN packages USING (package_id)"   \
-    " WHERE ?1 IN ('', t.project) GROUP BY t.project"
+#define FILES_IN(packages, deliveries, more)                                                       \
+    "SELECT t.project, printf('%d file%s%s%s', sum(member_count), iif(sum(member_count) = 1, '',"  \
+    " 's'), " more ", iif(max(error) = '', '', ': ' || max(error))) FROM (SELECT project,"         \
+    " package_id, build_error AS error FROM packages WHERE " packages " UNION ALL SELECT project," \
+    " package_id, last_error FROM deliveries WHERE " deliveries ") t CROSS JOIN packages"          \
+    " USING (package_id) WHERE ?1 IN ('', t.project) GROUP BY t.project"
+/* While a destination fails, most of its files are not even tried. */
+#define FILES_UNTRIED                                                                         \
+    "(SELECT ', and ' || sum(p.member_count) || ' more waiting' FROM deliveries d CROSS JOIN" \
+    " packages p USING (package_id) WHERE d.state = 'pending' AND d.project = t.project)"
 
 // clang-format off
 static const struct check checks[] = {
@@ -150,7 +154,7 @@ static const struct check checks[] = {
       false},
      FILES,
      SCOPES_FILE_STATUS,
-     FILES_IN("state = 'blocked'", "state = 'parked'")},
+     FILES_IN("state = 'blocked'", "state = 'parked'", "''")},
     {{"files_failing", "Files cannot be delivered",
       "Fix the cause given here; delivery is retried. `tallyman deliveries` lists the files. "
       "If the data disk lacks space, free the amount named plus `disk.file_reserve_bytes` for the "
@@ -161,14 +165,14 @@ static const struct check checks[] = {
      FILES,
      SCOPES_FILE_STATUS,
      FILES_IN("state = 'building' AND build_error <> ''",
-              "state IN ('retry_wait', 'sending') AND last_error <> ''")},
+              "state IN ('retry_wait', 'sending') AND last_error <> ''", FILES_UNTRIED)},
     {{"files_late", "Sent files are not visible at the destination",
       "Check whether the destination is still processing them. `tallyman deliveries --state sent` "
       "lists the files.",
       false},
      FILES,
      SCOPES_FILE_STATUS,
-     FILES_IN("0", "state = 'sent' AND late <> 0")},
+     FILES_IN("0", "state = 'sent' AND late <> 0", "''")},
     {{"files_held", "File delivery is on hold",
       "Fix the cause given here. Delivery is retried when the hold ends.", false},
      FILES,
