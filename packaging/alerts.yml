@@ -37,7 +37,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: The analytics engine is not running, or keeps restarting. Run tallyman status.
+          summary: The analytics engine is not running, does not respond, or keeps restarting. Run tallyman status.
 
       - alert: TallymanEventsDelayed
         expr: tallyman_queue_oldest_age_seconds > 900 unless tallyman_sinks_paused == 1

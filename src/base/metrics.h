@@ -16,7 +16,7 @@
     X(DISK_FREE, "tallyman_disk_free_bytes", "gauge", "Free space for the data directory.")        \
     X(DISK_SIZE, "tallyman_disk_size_bytes", "gauge", "Size of the data directory's file system.") \
     X(ENGINE_DOWN, "tallyman_engine_down", "gauge",                                                \
-      "1 when the embedded engine is restarting or its library is missing.")                       \
+      "1 when the embedded engine is restarting, does not respond, or lacks its library.")         \
     X(ENGINE_RESTARTS, "tallyman_engine_restarts_total", "counter",                                \
       "Attempts to restart the embedded engine.")                                                  \
     X(ENGINE_BYTES, "tallyman_engine_bytes", "gauge",                                              \

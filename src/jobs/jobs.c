@@ -9,6 +9,7 @@
 #include "base/ensure.h"
 #include "events/cleanup/cleanup.h"
 #include "events/cleanup/deleter.h"
+#include "events/clickhouse/probe.h"
 #include "events/clickhouse/readers/readers.h"
 #include "events/ingest/capture.h"
 #include "events/mutations/mutation_sender.h"
@@ -89,6 +90,8 @@ static const struct job_kind {
         {"deletions", project_cleanup_step, ALWAYS, USE_DELETE, 60 * SECOND, JOB_ON_DEMAND},
     [JOB_PIPELINE_WATCH] =
         {"pipeline-watch", pipeline_watch_step, ALWAYS, USE_READ, WORKER_IDLE, 0},
+    [JOB_PROBE] =
+        {"probe", probe_step, CLICKHOUSE, USE_READ, PROBE_INTERVAL_MS, JOB_CONNECTED},
     [JOB_CHECKS] =
         {"checks", check_databases, ALWAYS, USE_READ, CHECKS_STORED_INTERVAL_MS, 0},
     // clang-format on

@@ -22,6 +22,7 @@
 #include "server/serve_destination.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"
+#include "worker/job.h"
 
 #define ENGINE_PROGRAM "tallyman-engine"
 #define ENGINE_SOCKET  "engine.sock"
@@ -425,7 +426,10 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
     }
     (void)snprintf(out->state, sizeof out->state, "%s", child_state_name(d->child.state));
     out->restarts = d->child.restarts;
-    if (d->child.last_exit[0] != '\0') {
+    struct job_status probe = job_status(JOB_PROBE);
+    if (d->child.state == CHILD_RUNNING && probe.error[0] != '\0') {
+        (void)snprintf(out->detail, sizeof out->detail, "%s", probe.error);
+    } else if (d->child.last_exit[0] != '\0') {
         (void)snprintf(out->detail, sizeof out->detail, "last exit: %s", d->child.last_exit);
         char text[sizeof out->detail - sizeof "cold tier: "];
         if (read_cold_error(d, text, sizeof text)) {

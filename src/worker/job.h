@@ -26,6 +26,7 @@ enum job_id {
     JOB_ERASURE_PASSES,
     JOB_DELETIONS,
     JOB_PIPELINE_WATCH,
+    JOB_PROBE,
     JOB_CHECKS,
     JOB_COUNT
 };

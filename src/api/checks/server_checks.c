@@ -75,6 +75,18 @@ KIND(capture_refused, false, "Capture requests are being refused",
 KIND(events_invalid, false, "Invalid events are arriving",
      "`tallyman rejected --project ID` shows why. Fix the client that sends them.");
 
+static const struct problem_kind engine_silent = {
+    .code = "event_delivery_failing",
+    .title = "The analytics engine does not respond",
+    .remedy = "Check the machine's memory and disk. Then end the process `tallyman-engine` with "
+              "`kill -KILL`, and the server starts it again. Until then events stay queued, and "
+              "reports and queries fail."};
+static const struct problem_kind clickhouse_silent = {
+    .code = "event_delivery_failing",
+    .title = "ClickHouse does not respond",
+    .remedy = "Check ClickHouse, any load balancer in front of it, and the network. Until it "
+              "responds, events stay queued, and reports and queries fail."};
+
 #define REPORT(present, kind, subject, ...) \
     ((present) ? problem_raise(&(kind), subject, __VA_ARGS__) : problem_clear(&(kind), subject))
 
@@ -170,7 +182,7 @@ static bool check_child(const char *name, const char *state, const char *detail)
     return down;
 }
 
-/* Returns true if the embedded engine should run but does not. */
+/* Returns true if the embedded engine should run but does not, or does not respond. */
 static bool check_engine(const struct manage *m)
 {
     struct manage_engine st = {.state = "off"};
@@ -180,7 +192,11 @@ static bool check_engine(const struct manage *m)
     }
     bool absent = strcmp(st.state, "absent") == 0;
     bool down = check_child("engine", st.state, st.detail) || absent;
+    struct job_status probe = job_status(JOB_PROBE);
+    bool silent = strcmp(st.state, "running") == 0 && probe.error[0] != '\0';
     REPORT(absent, engine_missing, "", "%s", st.detail);
+    REPORT(silent, engine_silent, "", "%s", probe.error);
+    down = down || silent;
     metric_set(METRIC_ENGINE_DOWN, down);
     metric_set(METRIC_ENGINE_RESTARTS, st.restarts);
     return down;
@@ -207,6 +223,10 @@ static void check_delivery(const struct manage *m, uint64_t pending, bool disk_f
         }
     }
     REPORT(sink.error[0] != '\0', event_delivery_failing, "", "%s", sink.error);
+    struct job_status probe = job_status(JOB_PROBE);
+    REPORT(m->query.engine_socket == NULL && probe.error[0] != '\0' && sink.error[0] == '\0' &&
+               !problem_is_listed("shards_unavailable"),
+           clickhouse_silent, "", "%s", probe.error);
     REPORT(persons.error[0] != '\0', person_delivery_failing, "", "%s", persons.error);
 }
 

@@ -62,6 +62,9 @@ void manage_delivery_begin(const struct call *call, struct manage_delivery *d)
     d->paced = sink_hurry(m->sink);
     sink_project_error(m->sink, call->project, d->error);
     get_sink_status(m, &st);
+    if (st.error[0] == '\0') { /* an insert that gets no response fails only much later */
+        memcpy(st.error, job_status(JOB_PROBE).error, sizeof st.error);
+    }
     if (st.paused) {
         static const char paused[] = "deliveries are paused until tallyman sinks resume";
 
@@ -131,6 +134,9 @@ void manage_put_delivery(struct buf *b, const struct manage_delivery *d)
     jw_uint(b, "quarantined", st->quarantined);
     put_mutations(b, &d->mutations);
     jw_uint(b, "rejected", st->rejected);
+    if (st->rejected_kept != 0) {
+        jw_uint(b, "rejected_listed", st->rejected_kept);
+    }
     if (st->oldest_pending_received_ms != 0) {
         jw_time(b, "oldest_pending_received_at", st->oldest_pending_received_ms);
     }
@@ -558,6 +564,8 @@ const struct field manage_delivery_fields[] = {
     FIELD(INT, "pending_mutations", "Corrections and deletions not yet applied"),
     FIELD(INT, "rejected_mutations", "Pending mutations that were rejected", .optional = true),
     FIELD(INT, "rejected", "Invalid events received"),
+    FIELD(INT, "rejected_listed", "Those that the rejected list holds now, if any",
+          .optional = true),
     FIELD(TIME, "oldest_pending_received_at", "Arrival of the oldest one", .optional = true),
     FIELD(TIME, "last_success", "The last successful delivery", .optional = true),
     FIELD(TEXT, "error", "Why events are waiting", .optional = true),

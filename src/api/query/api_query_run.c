@@ -13,9 +13,11 @@
 #include "api/query/api_query.h"
 #include "base/ensure.h"
 #include "base/spreadsheet.h"
+#include "events/clickhouse/probe.h"
 #include "events/engine/engine_protocol.h"
 #include "events/parts/guard.h"
 #include "events/schema/code.h"
+#include "events/schema/sql.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -137,8 +139,42 @@ static void put_hint(struct buf *message, const char *hint)
 #define SETTINGS_HINT "leave out SETTINGS; dashboards can send session_timezone in the URL"
 #define RAW_HINT      "raw is a column of raw_events, which is otherwise the same as events"
 
-/* Adds advice for common mistakes and for limits to a NUL-terminated message. */
-static void add_hint(struct buf *message, bool embedded)
+#define QUOTES_HINT \
+    "double quotes name a column; put a text in single quotes, as in event = 'signup'"
+
+/* Whether the message calls this name an unknown identifier. Versions differ in the quotes. */
+static bool is_unknown(const char *message, struct slice name)
+{
+    const char *found = strstr(message, " identifier ");
+    struct slice rest = slice_cstr(found != NULL ? found + strlen(" identifier ") : "");
+
+    return rest.len > name.len + 1 && slice_starts(slice_from(rest, 1), name) &&
+           rest.ptr[name.len + 1] == rest.ptr[0];
+}
+
+enum quoting { NOT_QUOTED, QUOTED, QUOTED_VALUE /* after =, LIKE or IN */ };
+
+/* How the statement writes the identifier that the message calls unknown. */
+static enum quoting double_quotes(const char *message, struct slice sql)
+{
+    static const char *const comparisons[] = {"LIKE", "ILIKE", "IN", NULL};
+    struct sql_reader r = {sql};
+    bool at_value = false;
+
+    for (struct sql_token t = sql_next(&r); t.kind != SQL_END && t.kind != SQL_BROKEN;
+         t = sql_next(&r)) {
+        if (t.kind == SQL_QUOTED && t.text.ptr[0] == '"' &&
+            is_unknown(message, slice_of(t.text.ptr + 1, t.text.len - 2))) {
+            return at_value ? QUOTED_VALUE : QUOTED;
+        }
+        at_value = sql_is_text(&t, "=") || sql_is_any(&t, comparisons) ||
+                   (at_value && sql_is_text(&t, "("));
+    }
+    return NOT_QUOTED;
+}
+
+/* Adds advice for common mistakes and for limits to a NUL-terminated message about `sql`. */
+static void add_hint(struct buf *message, struct slice sql, bool embedded)
 {
     static const struct {
         const char *error, *subject, *hint;
@@ -189,6 +225,12 @@ static void add_hint(struct buf *message, bool embedded)
         {"MEMORY_LIMIT_EXCEEDED", "", "raise the server's engine_memory_bytes", true},
     };
 
+    enum quoting quoting = message->failed ? NOT_QUOTED : double_quotes(message->ptr, sql);
+    if (quoting == QUOTED_VALUE) {
+        drop_suggestion(message);
+        put_hint(message, QUOTES_HINT);
+        return;
+    }
     for (size_t i = 0; i < sizeof hints / sizeof *hints && !message->failed; i++) {
         if ((embedded || !hints[i].embedded_only) && strstr(message->ptr, hints[i].error) != NULL &&
             strstr(message->ptr, hints[i].subject) != NULL) {
@@ -196,6 +238,9 @@ static void add_hint(struct buf *message, bool embedded)
             put_hint(message, hints[i].hint);
             return;
         }
+    }
+    if (quoting == QUOTED) { /* it may also be a misspelt column, so the suggestion stays */
+        put_hint(message, QUOTES_HINT);
     }
 }
 
@@ -249,7 +294,7 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
     if (number == CODE_TIMEOUT && lacks_columns(q) && !q->text.failed) {
         put_hint(&q->text, UUID_ORDER_HINT);
     } else {
-        add_hint(&q->text, q->m->query.engine_socket != NULL);
+        add_hint(&q->text, buf_slice(&q->sql), q->m->query.engine_socket != NULL);
     }
 }
 
@@ -495,6 +540,7 @@ uint64_t manage_query_time_ms(const struct manage_query *q)
 void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const struct err *e)
 {
     char text[160];
+    struct err silence = {0};
 
     if (q->too_long) {
         (void)snprintf(text, sizeof text,
@@ -508,6 +554,8 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
                           "the client closed the connection while the query was running");
     } else if (r == ERR_NO_MEMORY || q->body.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the result");
+    } else if (probe_check(q->m->clickhouse, PROBE_OVERDUE_S, &q->cancel, &silence) != 0) {
+        manage_query_fail(q, silence.code, silence.text);
     } else if (r == ERR_IO && ms >= manage_query_time_ms(q)) {
         guard_suspect(); /* ClickHouse can search a damaged block for minutes before it fails */
         q->timed_out = true;
@@ -523,7 +571,7 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
         (void)e; /* names the socket's path: not for the client */
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE,
                           r == ERR_CONNECT
-                              ? "the analytics engine is not responding; see tallyman status"
+                              ? NOT_RESPONDING
                               : "the analytics engine closed the connection during the query");
     }
 }
@@ -607,6 +655,8 @@ void manage_query_execute(struct manage_query *q)
     struct net *net = NULL;
     struct err e = {0};
 
+    /* A report that has just met a silence must not wait it out again on its next source. */
+    unsigned silence_s = q->code == ERR_ENGINE_UNAVAILABLE ? PROBE_OVERDUE_S : PROBE_SILENCE_S;
     q->code = q->clickhouse = 0;
     q->too_long = q->timed_out = q->damaged = false;
     buf_free(&q->body);
@@ -615,6 +665,8 @@ void manage_query_execute(struct manage_query *q)
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the query");
     } else if (atomic_load(&q->cancel)) {
         manage_query_judge_loss(q, ERR_REFUSED, 0, &e);
+    } else if (probe_check(q->m->clickhouse, silence_s, &q->cancel, &e) != 0) {
+        manage_query_fail(q, e.code, e.text);
     } else if (q->m->query.readers != NULL) {
         manage_query_run_external(q, format_of(q));
     } else if (net_open(&net, &target, &e) != 0) {
@@ -630,7 +682,8 @@ void manage_query_run(struct manage_query *q)
     struct err e = {0};
 
     manage_query_await(q);
-    if (manage_delivery_read(q->m->data, &q->delivery, &e) != 0) {
+    if (manage_delivery_read(q->m->data, &q->delivery, &e) != 0 ||
+        probe_check(q->m->clickhouse, PROBE_SILENCE_S, &q->cancel, &e) != 0) {
         manage_query_fail(q, e.code, e.text);
     } else {
         manage_query_choose(q);

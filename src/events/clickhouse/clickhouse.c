@@ -14,6 +14,7 @@
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/fixed_settings.h"
+#include "events/clickhouse/probe.h"
 #include "events/schema/property_schema.h"
 #include "os/os.h"
 #include "store/replication/takeover.h"
@@ -114,6 +115,7 @@ int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
     uint64_t written;
     *a = (struct net_answer){0};
     int r = takeover_allows_request(ERR_CONNECT, e) ? net_do(c->net, &req, a, e) : ERR_CONNECT;
+    probe_note_response(&c->to, a->status);
     c->saw_summary = r == 0 && clickhouse_written_rows(a, &written);
     return r;
 }

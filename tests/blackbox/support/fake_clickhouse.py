@@ -162,7 +162,9 @@ class FakeClickHouse:
                     return
                 data = b"".join(parts)
                 body, data = data[:length], data[length:]
-                if not self._answer(conn, lines[0], headers, body):
+                if lines[0].startswith("GET / "):  # the server's probe
+                    self._send(conn, 200, "Ok.\n")
+                elif not self._answer(conn, lines[0], headers, body):
                     return
         except OSError:
             pass
