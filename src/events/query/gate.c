@@ -165,11 +165,11 @@ static const char *const plain_types[] = {
 /* The first words of ClickHouse's other statements. They only choose the error: any other word is
  * refused too, as a mistake. */
 static const char *const other_statements[] = {
-    "ALTER",      "ATTACH",  "BACKUP",   "BEGIN",    "CHECK",    "COMMIT", "COPY",     "CREATE",
-    "DEALLOCATE", "DELETE",  "DESC",     "DESCRIBE", "DETACH",   "DROP",   "EXCHANGE", "EXECUTE",
-    "EXISTS",     "FROM",    "GRANT",    "INSERT",   "KILL",     "MOVE",   "OPTIMIZE", "PREPARE",
-    "RENAME",     "REPLACE", "RESTORE",  "REVOKE",   "ROLLBACK", "SET",    "SHOW",     "SNAPSHOT",
-    "START",      "SYSTEM",  "TRUNCATE", "UNDROP",   "UPDATE",   "USE",    "WATCH",    NULL};
+    "alter",      "attach",  "backup",   "begin",    "check",    "commit", "copy",     "create",
+    "deallocate", "delete",  "desc",     "describe", "detach",   "drop",   "exchange", "execute",
+    "exists",     "from",    "grant",    "insert",   "kill",     "move",   "optimize", "prepare",
+    "rename",     "replace", "restore",  "revoke",   "rollback", "set",    "show",     "snapshot",
+    "start",      "system",  "truncate", "undrop",   "update",   "use",    "watch",    NULL};
 
 #define SYNTAX_ERROR      "Syntax error: "
 #define AT_POSITION       "failed at position "

@@ -14,6 +14,7 @@ from waiting import wait_for
 
 pytestmark = pytest.mark.costly
 SLOW = pytest.mark.slow
+EXTERNAL = ("external", "shards", "replicas")
 NOT_RESPONDING = ("the analytics engine is not responding", "shard 2 is not available")
 
 
@@ -55,7 +56,7 @@ def shop_with_events(server):
     return shop
 
 
-@pytest.mark.parametrize("kind", ["embedded", *(pytest.param(k, marks=SLOW) for k in ("external", "shards", "replicas"))])
+@pytest.mark.parametrize("kind", ["embedded", *(pytest.param(k, marks=SLOW) for k in EXTERNAL)])
 def test_a_frozen_engine_is_a_problem_while_idle_and_reports_name_it(kind):
     with serving(kind, "--query-time-ms", "10s") as server, concurrent.futures.ThreadPoolExecutor() as pool:
         shop = shop_with_events(server)
