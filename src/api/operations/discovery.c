@@ -207,8 +207,8 @@ static const struct field event[] = {
     FIELD(TIME, "first_seen", "The earliest of them"),
     FIELD(TIME, "last_seen", "The latest of them"),
     FIELD(OBJECTS, "properties",
-          "The " PROPERTIES_MAX " most common in a sample of up to " SAMPLE_PER_DAY
-          " events per day",
+          "The " PROPERTIES_MAX " most common in a sample of " SAMPLE_PER_DAY
+          " events per day and the newest ones",
           .members = property),
     FIELD(TEXTS, "group_types", "The keys of $groups in that sample. Reports take $groups.TYPE"),
     {0}};

@@ -1,10 +1,11 @@
 -- The catalog. Counts are exact. The names are chosen first, once, with one more to tell whether the list
--- goes on. Parsing JSON is the slow part, so only their properties are read, from a sample of each day.
+-- goes on. Parsing JSON is the slow part, so only their properties are read, from a sample of each day
+-- and of the events that arrived last.
 
 -- This continues a WITH clause that defines days, skipped, wanted and search.
 -- name: catalog
-recent AS (SELECT event, type, timestamp, properties FROM events WHERE timestamp >= now64() - toIntervalDay(days)),
-(SELECT groupArray((event, n, first, last)) FROM ({{chosen names}})) AS chosen,
+recent AS (SELECT event_id, event, type, timestamp, properties FROM events WHERE timestamp >= now64() - toIntervalDay(days)),
+(SELECT groupArray((event, n, first, last, last_id)) FROM ({{chosen names}})) AS chosen,
 totals AS (
   SELECT t.1 AS event, t.2 AS n, t.3 AS first, t.4 AS last
   FROM (SELECT arrayJoin(chosen) AS t)
@@ -12,9 +13,9 @@ totals AS (
   LIMIT wanted),
 sampled AS (
   SELECT label AS event, properties
-  FROM (SELECT {{label}} AS label, timestamp, properties FROM recent)
+  FROM (SELECT {{label}} AS label, event_id, timestamp, properties FROM recent)
   WHERE label IN (SELECT event FROM totals)
-  LIMIT {{sample per day}} BY label, toDate(timestamp)),
+  LIMIT {{sample per day}} BY label, toDate(timestamp), {{recency}}),
 listed AS (
   SELECT event, arraySort(groupArrayIf((key, multiIf(kinds = 0, 'null', bitCount(kinds) > 1, 'mixed',
       ['number', 'string', 'object', 'array', 'boolean'][bitPositionsToArray(kinds)[1] + 1])), NOT is_group)) AS pairs,
@@ -35,10 +36,17 @@ ORDER BY n DESC, name, type
 -- name: label
 if(event = '', concat(char(0), type), event)
 
+-- Grades an event by how many IDs lie between it and the last of its name. Each grade has its own sample, so the
+-- newest events are in it without a sort. The added element keeps the arrays from being empty.
+-- name: recency
+roundDown(toInt64(transform(label, arrayPushBack(chosen.1, ''), arrayPushBack(chosen.5, 0), toUInt64(0)) - event_id),
+  [0, 100, 1000, 10000, 100000])
+
 -- name: chosen names
-SELECT label AS event, sum(c) AS n, min(earliest) AS first, max(latest) AS last
+SELECT label AS event, sum(c) AS n, min(earliest) AS first, max(latest) AS last, max(latest_id) AS last_id
 FROM (
-  SELECT CAST({{label}} AS String) AS label, count() AS c, min(timestamp) AS earliest, max(timestamp) AS latest
+  SELECT CAST({{label}} AS String) AS label, count() AS c, min(timestamp) AS earliest, max(timestamp) AS latest,
+    max(event_id) AS latest_id
   FROM recent
   GROUP BY event, type)
 WHERE positionCaseInsensitiveUTF8(label, search) > 0 OR search = ''
