@@ -215,6 +215,13 @@ static struct slice new_page_groups(const struct call *call)
                                                                       : "[]");
 }
 
+static struct slice stored_exclusions(const struct call *call)
+{
+    const struct project *project = call_project(call);
+
+    return slice_cstr(project != NULL && project->exclude != NULL ? project->exclude : "{}");
+}
+
 static int save_exclusions(struct call *call, struct err *e)
 {
     struct slice rules = call_input(call, "exclude")->text, groups = new_page_groups(call);
@@ -229,6 +236,7 @@ static int save_exclusions(struct call *call, struct err *e)
         length += conditions[i].len;
         buf_free(&conditions[i]);
     }
+    r = r != 0 ? r : filter_refuse_blank(call, rules, stored_exclusions(call), e);
     if (r != 0 || call_input(call, "dry_run")->number != 0) {
         return r;
     }

@@ -394,3 +394,65 @@ int filter_read_exclusions(struct call *call, struct slice rules, const struct s
     }
     return r;
 }
+
+static bool is_blank(struct call *call, struct slice json)
+{
+    struct slice text;
+
+    return json_type_of(json) == JSON_STRING &&
+           call_unescape(call, json, &text, &(struct err){0}) == 0 && slice_trim(text).len == 0;
+}
+
+/* `values` is a text, a list or a number. */
+static bool has_blank(struct call *call, struct slice values)
+{
+    if (json_type_of(values) != JSON_ARRAY) {
+        return is_blank(call, values);
+    }
+    struct json_iter elements = json_iter_array(values);
+    bool found = false;
+
+    for (struct slice value; !found && json_next_element(&elements, &value);) {
+        found = is_blank(call, value);
+    }
+    return found;
+}
+
+/* A test without operators is the same as its operator `is`. Returns false if there is none. */
+static bool find_rule(struct slice rules, struct slice name, struct slice *out)
+{
+    if (json_type_of(rules) == JSON_OBJECT) {
+        return json_member(rules, name, out);
+    }
+    *out = rules;
+    return slice_eq(name, SLICE("is"));
+}
+
+int filter_refuse_blank(struct call *call, struct slice rules, struct slice stored, struct err *e)
+{
+    static const char cause[] = "an exclusion cannot have a blank text or name";
+    struct slice known;
+
+    if (json_type_of(rules) != JSON_OBJECT) {
+        bool is_stored = find_rule(stored, SLICE("is"), &known) && has_blank(call, known);
+
+        return has_blank(call, rules) && !is_stored ? err_set(e, ERR_INVALID_REQUEST, "%s", cause)
+                                                    : 0;
+    }
+    struct json_iter members = json_iter_object(rules);
+    int r = 0;
+
+    for (struct slice name, rule; r == 0 && json_next_member(&members, &name, &rule);) {
+        if (filter_read_name(call, &name, e) != 0) {
+            return e->code;
+        }
+        if (find_rule(stored, name, &known)) {
+            r = filter_refuse_blank(call, rule, known, e);
+        } else if (slice_trim(name).len != 0) {
+            r = filter_refuse_blank(call, rule, SLICE("{}"), e);
+        } else {
+            r = err_set(e, ERR_INVALID_REQUEST, "%s", cause);
+        }
+    }
+    return r;
+}

@@ -50,5 +50,9 @@ extern const char *const exclusion_names[];
  * which may name a group that no longer exists. */
 int filter_read_exclusions(struct call *call, struct slice rules, const struct slice *groups,
                            struct buf conditions[EXCLUSION_COUNT], struct err *e) MUST_CHECK;
+/* Refuses a blank text or name in `rules`, which filter_read_exclusions has accepted, unless the
+ * project's `stored` rules have one in the same place. So those can be edited around it. */
+int filter_refuse_blank(struct call *call, struct slice rules, struct slice stored,
+                        struct err *e) MUST_CHECK;
 
 #endif
