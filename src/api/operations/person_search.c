@@ -62,6 +62,7 @@ static int list_persons(struct call *call, struct err *e)
         r = run(call, "{{list}}",
                 SQL_VALUES({"ids", .sql = "{{stored IDs}}"}, {"share", .sql = "1"},
                            {"after", .text = &cursor},
+                           {"ID is found", .sql = searches ? "{{ID contains the text}}" : "0"},
                            {"is found", .sql = searches ? "{{contains the text}}" : "1"},
                            {"is exact", .sql = searches ? "{{equals the text}}" : "0"},
                            {"profile condition", .sql = "1", .text = filtered ? &condition : NULL},

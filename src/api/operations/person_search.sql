@@ -10,13 +10,14 @@ matches AS (
   FROM (
     SELECT person_id, if(toString(person_id) = lower(needle), 2, score_of(distinct_id)) AS score FROM ids
     UNION ALL
-    SELECT person_id, greatest(score_of(details.1), score_of(details.2), score_of(details.3), score_of(details.4))
+    SELECT person_id, greatest(score_of(details.1), score_of(details.2), score_of(details.3),
+      score_of(details.4), score_of(details.5), score_of(details.6))
     FROM (SELECT person_id, {{details}} AS details FROM persons))
   WHERE score > 0
   GROUP BY person_id)
 
 -- name: details
-JSONExtract(properties, 'Tuple(email String, `$email` String, name String, `$name` String)')
+JSONExtract(properties, 'Tuple(email String, `$email` String, Email String, name String, `$name` String, Name String)')
 
 -- name: stored IDs
 SELECT person_id, distinct_id FROM person_distinct_ids
@@ -29,7 +30,8 @@ SELECT person_id, distinct_id FROM person_distinct_ids
 arraySlice(arraySort(id -> (match(id, {{device pattern}}), id), groupUniqArray(distinct_id)), 1, 10) AS distinct_ids
 
 -- name: person columns
-person_id, if(({{details}} AS shown).1 != '', shown.1, shown.2) AS email, if(shown.3 != '', shown.3, shown.4) AS name,
+person_id, multiIf(({{details}} AS shown).1 != '', shown.1, shown.2 != '', shown.2, shown.3) AS email,
+  multiIf(shown.4 != '', shown.4, shown.5 != '', shown.5, shown.6) AS name,
   is_identified, distinct_ids, if(properties = '', '{}', properties) AS profile_json
 
 -- name: search
@@ -40,8 +42,10 @@ SELECT {{person columns}}
 FROM persons RIGHT JOIN named USING person_id
 ORDER BY place DESC, email, person_id
 
+-- name: ID contains the text
+positionCaseInsensitiveUTF8(distinct_id, needle) > 0
 -- name: contains the text
-(actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches))
+(has_text OR actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches))
 -- name: equals the text
 (actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches WHERE best = 2))
 
@@ -54,7 +58,8 @@ ORDER BY place DESC, email, person_id
 text -> text AS label,
 profile -> {{profile condition}} AS is_kept_profile,
 senders AS (
-  SELECT cityHash64(distinct_id) AS sender, max(timestamp) AS latest, max(received_at) AS last_received
+  SELECT cityHash64(distinct_id) AS sender, max(timestamp) AS latest, max(received_at) AS last_received,
+    max({{ID is found}}) AS has_text
   FROM events
   WHERE distinct_id != '' AND (distinct_id = needle OR NOT (event = '$groupidentify' OR ({{may have a random ID}})))
   GROUP BY sender),

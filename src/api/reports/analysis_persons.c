@@ -28,19 +28,19 @@ static const struct input *used_input(const struct call *call, const char *name)
 
 /* ---- the response ---- */
 
-/* Writes the profile's text `$NAME` as NAME, unless the profile has NAME itself. */
-static void put_detail(struct buf *out, struct slice properties, const char *sdk_name)
+/* Writes the first of the profile's texts `names`, under the first name. */
+static void put_detail(struct buf *out, struct slice properties, const char *const *names)
 {
     struct slice value;
 
-    for (const char *const *name = COLUMNS(sdk_name + 1, sdk_name); *name != NULL; name++) {
+    for (const char *const *name = names; *name != NULL; name++) {
         if (json_member(properties, slice_cstr(*name), &value) &&
             json_type_of(value) == JSON_STRING && value.len > 2 && value.len <= DETAIL_BYTES_MAX) {
-            jw_raw(out, sdk_name + 1, value);
+            jw_raw(out, names[0], value);
             return;
         }
     }
-    jw_cstr(out, sdk_name + 1, "");
+    jw_cstr(out, names[0], "");
 }
 
 static int put_person(struct call *call, struct person_reader *person, struct slice row,
@@ -70,8 +70,8 @@ static int put_person(struct call *call, struct person_reader *person, struct sl
     uuid_text(uuid, &person->uuid);
     jw_object(call->out, NULL);
     jw_raw(call->out, "distinct_id", id);
-    put_detail(call->out, buf_slice(&person->properties), "$name");
-    put_detail(call->out, buf_slice(&person->properties), "$email");
+    put_detail(call->out, buf_slice(&person->properties), COLUMNS("name", "$name", "Name"));
+    put_detail(call->out, buf_slice(&person->properties), COLUMNS("email", "$email", "Email"));
     jw_text(call->out, "person_id", slice_of(uuid, sizeof uuid));
     jw_end_object(call->out);
     return 0;
@@ -79,7 +79,8 @@ static int put_person(struct call *call, struct person_reader *person, struct sl
 
 static int put_persons(struct call *call, struct err *e)
 {
-    static const char *const details[] = {"name", "$name", "email", "$email", NULL};
+    static const char *const details[] = {"name",   "$name", "Name", "email",
+                                          "$email", "Email", NULL};
     struct json_iter rows = analysis_rows(call);
     struct person_reader person = {0};
     struct store_reader *reader;

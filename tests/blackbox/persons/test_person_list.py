@@ -73,12 +73,24 @@ def test_filters_and_text_combine(client):
     assert users(client, filters={"plan": ODD}) == USERS[::-2]
     assert len(users(client, filters={"plan": {"is_not": "pro"}})) == 6 + 5
     assert users(client, text="USER-1", limit=2) == ["user-1", "user-11", "user-10"]
-    assert users(client, text="tied-3") == ["tied-3"]
+    assert users(client, text="tied-3") == users(client, text="IED-3") == ["tied-3"]
+    assert len(users(client, text="tied", limit=2)) == 5 and users(client, text="0000-4000") == []
     printed = client.server.cli("person", "list", client.name, "--text", "user-1", "--filters", '{"plan":"pro"}',
                                 "--json", check=0).stdout
     assert [person["distinct_ids"] for person in json.loads(printed)["persons"]] == [["user-10"]]
     table = client.server.cli("person", "list", client.name, "--limit", "2", check=0).stdout
     assert len(table.splitlines()) == 1 + 2, "only the header and the persons"
+
+
+def test_a_capitalized_email_or_name_is_found_and_shown(client):
+    shop = Client(client.server)
+    client.server.allow_queries()
+    send(shop, event("signup", "7", "08:00", **{"$set": {"Email": "ann@example.com", "Name": "Ann Lee"}}))
+    client.server.settle()
+    for [found] in (listed(shop, text="ANN@"), shop.call("search-persons", "persons/search?text=lee", 200)["persons"],
+                    shop.call("get-trend", "trend", 200, {"from": "2025-03-24", "to": "2025-03-24",
+                                                          "list_persons": True})["persons"]):
+        assert (found["email"], found["name"]) == ("ann@example.com", "Ann Lee")
 
 
 def test_an_erased_user_is_not_listed(client):
