@@ -106,6 +106,13 @@ static const struct {
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; " \
     "require-trusted-types-for 'script'"
 
+#define NOT_FOUND_PAGE                                                                    \
+    "<!doctype html><html lang=\"en\"><title>Not found</title>"                           \
+    "<meta name=\"viewport\" content=\"width=device-width\">"                             \
+    "<link rel=\"stylesheet\" href=\"/console/layout.css\"><main class=\"sign-in\">"      \
+    "<h1>Not found</h1><p>This address has no page. Part of the link may be missing.</p>" \
+    "<a href=\"/console/\">Open the console</a></main></html>\n"
+
 static void send_file(void *ctx, struct http_request *req)
 {
     struct slice name = slice_from(http_path(req), strlen("/console/"));
@@ -120,8 +127,7 @@ static void send_file(void *ctx, struct http_request *req)
             return;
         }
     }
-    http_answer_error(req, ERR_NOT_FOUND, "there is no such file; the console is at /console/",
-                      SLICE(""));
+    http_answer(req, 404, html_type, SLICE(NOT_FOUND_PAGE));
 }
 
 /* Browsers follow the redirect, and curl shows the text. */
@@ -142,6 +148,10 @@ void console_routes(struct http_route out[CONSOLE_ROUTES])
     out[1] = (struct http_route){"/console", .on_request = redirect};
     out[2] = (struct http_route){"/console/", .on_request = send_file};
     out[3] = (struct http_route){"/console/*", .on_request = send_file};
+    /* A page's address that has lost its # gets the page for a missing file. */
+    out[4] = (struct http_route){"/console/*/*", .on_request = send_file};
+    out[5] = (struct http_route){"/console/*/*/*", .on_request = send_file};
+    out[6] = (struct http_route){"/console/*/*/*/*", .on_request = send_file};
     for (size_t i = 0; i < CONSOLE_ROUTES; i++) {
         out[i].methods = HTTP_GET;
         out[i].auth = HTTP_AUTH_OPEN;

@@ -4,7 +4,7 @@
 
 #include "http/http.h"
 
-#define CONSOLE_ROUTES 4
+#define CONSOLE_ROUTES 7
 
 void console_routes(struct http_route out[CONSOLE_ROUTES]);
 

@@ -263,7 +263,7 @@ export function analyticsTests() {
     await rowCount(5);
     await see('example.com/late', rows.first());
     await follow('cy');
-    await see('Anonymous');
+    await see('Not identified');
 
     await follow('Persons');
     await rowCount(4);
@@ -487,10 +487,9 @@ export function analyticsTests() {
     await click('Edit page groups');
     await page.getByLabel('Patterns').fill('/orders/{id}');
     await click('Save page groups');
-    await see('as in /orders/:id', dialog);
+    await see(/^Pattern 1 must .* as in \/orders\/:id/, dialog);
     await page.getByLabel('Patterns').fill('/orders/:id, /docs/*');
-    await click('Save page groups');
-    await see('one pattern per line', dialog);
+    await shows(dialog.locator('.name'), ['/orders/:id', '/docs/*']);
     await audit('page-groups');
     await page.getByLabel('Patterns').fill(' /orders/:id\n\n/docs/*\n');
     await click('Save page groups');

@@ -54,7 +54,9 @@ export function historyTests() {
     const cut = await csvLines();
     assert.equal(cut.length, 1 + 10000 + 1);
     assert.match(cut.at(-1), /Incomplete: only the newest 10,000/);
-    await click('Dismiss');
+    await see('Incomplete: only the newest 10,000');
+    assert.equal(await downloaded('Download history NDJSON'), await server.cli('replay', '--source', 'audit'));
+    assert.equal(await page.getByText('Incomplete').count(), 0);
   });
 
   test('an imported log is searched by its own dates', async () => {

@@ -10,12 +10,15 @@ import { errorText, relative } from './format.js';
 
 const PREVIEW_LENGTH = 300;
 
-/** An error stays until it is dismissed. @param {string} text @param {boolean} [failed] */
+/** An error stays until it is dismissed, or until the next action. @param {string} text @param {boolean} [failed] */
 export function toast(text, failed) {
   const message = div('toast', text, failed && button('Dismiss', () => message.remove()));
   replace(/** @type {Element} */ (document.getElementById('toast')), message);
   if (!failed) setTimeout(() => message.remove(), 4000);
 }
+
+/** A failure is about the last action, so the next one clears it. */
+const dismissFailure = () => document.querySelector('.toast button')?.parentElement?.remove();
 
 /** Leaves the end of a session to the sign-in page, which explains it. @param {unknown} error */
 export function toastError(error) {
@@ -36,6 +39,7 @@ export function button(label, action, className) {
   async function onclick({ currentTarget: target }) {
     if (busyButtons.has(target)) return;
     busyButtons.add(target);
+    dismissFailure();
     target.ariaBusy = 'true';
     try {
       await action(target);
@@ -229,13 +233,14 @@ export const filled = (data) =>
     [...data].map(([name, value]) => [name, String(value)]).filter(([, value]) => value),
   );
 
-/** Whether a field holds one of its suggestions, which come from the data. @param {HTMLInputElement | HTMLTextAreaElement} control */
-export const isSuggested = (control) =>
-  'list' in control &&
-  [...(control.list?.options ?? [])].some(({ value }) => value === control.value);
+/** Whether a field holds a text from the data: its initial one, or a suggestion. @param {HTMLInputElement | HTMLTextAreaElement} control */
+export const isFromData = (control) =>
+  control.value === control.defaultValue ||
+  ('list' in control &&
+    [...(control.list?.options ?? [])].some(({ value }) => value === control.value));
 
-/** What a text field holds: trimmed, unless it was suggested. @param {HTMLInputElement | HTMLTextAreaElement} control */
-export const textOf = (control) => (isSuggested(control) ? control.value : control.value.trim());
+/** What a text field holds: trimmed, unless it is from the data. @param {HTMLInputElement | HTMLTextAreaElement} control */
+export const textOf = (control) => (isFromData(control) ? control.value : control.value.trim());
 
 /**
  * Submits each text as textOf reads it, so a required field that holds only spaces is refused.
@@ -245,6 +250,7 @@ export function form(className, submit, ...content) {
   const element = h('form', { class: className }, ...content);
   element.onsubmit = (event) => {
     event.preventDefault();
+    dismissFailure();
     for (const control of element.elements) {
       const isText = control instanceof HTMLInputElement || control instanceof HTMLTextAreaElement;
       if (isText && control.value !== textOf(control)) control.value = textOf(control);

@@ -19,8 +19,7 @@ import { errorStack } from './error_stack.js';
 import { EVENT_FIELDS, EVENT_NAME, interaction, isView, ownText } from './event_text.js';
 import { asText, capitalize } from './format.js';
 import { PAGE_ROWS, pagedTable } from './live.js';
-import { routeParams, setParams } from './route.js';
-import { withParams } from './route.js';
+import { routeParams, setParams, withParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -182,7 +181,7 @@ export function eventsTab(signal, { id }) {
   const filter = form(
     'row',
     () => {
-      search = input.value.trim();
+      search = input.value;
       setParams({ search });
       list.restart();
     },

@@ -15,9 +15,12 @@ const REFRESH_MS = 60000;
 
 /** @param {AbortSignal} signal @param {string} project */
 export function exclusionsCard(signal, project) {
+  /** One rule for each value. */
   async function load() {
     const { persons = {}, ...others } = (await api(projectPath(project), { signal })).exclude ?? {};
-    return [...filtersFrom('filter', others), ...filtersFrom('person', persons)];
+    return [...filtersFrom('filter', others), ...filtersFrom('person', persons)].flatMap((rule) =>
+      rule.values.map((value) => ({ ...rule, values: [value] })),
+    );
   }
   /** Reads the rules again, so that it keeps changes made elsewhere. @param {(rules: Filter[]) => Filter[]} edit */
   async function save(edit) {
@@ -27,9 +30,9 @@ export function exclusionsCard(signal, project) {
     );
     await api(projectPath(project), { method: 'PATCH', body: { exclude: { ...others, persons } } });
   }
-  /** @param {Filter} rule */
-  const remove = (rule) =>
-    save((rules) => rules.filter((each) => JSON.stringify(each) !== JSON.stringify(rule))).then(
+  /** A path's two spellings have the same text, and share its chip. @param {string} text */
+  const remove = (text) =>
+    save((rules) => rules.filter((rule) => describe(rule, LABELS) !== text)).then(
       refreshAll,
       toastError,
     );
@@ -48,11 +51,11 @@ export function exclusionsCard(signal, project) {
   const list = live(
     signal,
     async () => {
-      const rules = await load();
+      const texts = new Set((await load()).map((rule) => describe(rule, LABELS)));
       return div(
         'padded row',
-        rules.length
-          ? rules.map((rule) => chip(describe(rule, LABELS), () => remove(rule)))
+        texts.size
+          ? [...texts].map((text) => chip(text, () => remove(text)))
           : div('muted', 'Nothing is excluded.'),
       );
     },

@@ -6,7 +6,7 @@ import { div, h, replace } from './dom.js';
 /** A quoted name, in which a quote is doubled, or else all up to a separator. Phones type curly quotes. */
 const ITEM = /\s*(?:"((?:[^"]|"")*)"|“([^”]*)”|([^,\n]*))[^\S\n]*(?:[,\n]|$)/g;
 /** The value of the option that asks for a name. */
-const OTHER = '\0';
+export const OTHER = '\0';
 
 /**
  * The distinct names in a text. Commas and lines separate them, and only a quoted name is not trimmed.
@@ -15,7 +15,7 @@ const OTHER = '\0';
 export function listOf(text) {
   const names = [...String(text ?? '').matchAll(ITEM)].map(([, straight, curly, plain]) => {
     if (/^["“]/.test(plain ?? ''))
-      throw new Error(`Close the quote in ${plain.trim()} and put a comma after it.`);
+      throw new Error(`Close the quote at the end of this name: ${plain.trim()}`);
     return straight?.replaceAll('""', '"') ?? curly ?? plain.trim();
   });
   return [...new Set(names.filter(Boolean))];
@@ -27,12 +27,15 @@ const listText = (names) =>
     .map((name) => (/^[\s"“]|[,\n]|\s$/.test(name) ? `"${name.replaceAll('"', '""')}"` : name))
     .join('\n');
 
+/** Quotes make spaces at a name's ends visible. @param {string} name */
+export const visibleName = (name) => (name === name.trim() ? name : `"${name}"`);
+
 /** Each name as its own chip. @param {string[]} names */
 export const nameChips = (names) =>
   h(
     'span',
     { class: 'names' },
-    names.flatMap((name) => [h('span', { class: 'name' }, name), ' ']),
+    names.flatMap((name) => [h('span', { class: 'name' }, visibleName(name)), ' ']),
   );
 
 /**

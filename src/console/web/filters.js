@@ -1,9 +1,10 @@
 // The filters of reports and exclusions: their form in the URL and in requests, their chips, and their dialog.
-import { can, runSql } from './api.js';
+import { can, isShared, runSql } from './api.js';
 import { groupBy } from './chart.js';
-import { field, select } from './components.js';
+import { field, isFromData, select, textField } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
+import { OTHER, listOf, visibleName, withNamesShown } from './fields.js';
 import { decodedPath } from './format.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -166,7 +167,7 @@ export const profileLabel = (name) => `Profile: ${name}`;
 export function describe({ scope, name, operator, values }, labels) {
   const person = scope === 'person';
   const texts = new Set(
-    person ? values : values.map((value) => valueLabel(name, value) || '(not set)'),
+    values.map((value) => visibleName(person ? value : valueLabel(name, value)) || '(not set)'),
   );
   return `${person ? profileLabel(name) : (labels.get(name) ?? name)} ${OPERATORS[operator] ?? BOUNDS[operator] ?? operator} ${[...texts].join(' or ')}`;
 }
@@ -213,6 +214,22 @@ export function profileNameField(signal, project) {
   return h('fieldset', {}, field('Name in the profile', input), names);
 }
 
+/** A typed text is a list, and a suggested one is one value. @param {Element} inputs */
+const valuesIn = (inputs) =>
+  [...inputs.querySelectorAll('input')]
+    .flatMap((input) => (isFromData(input) ? input.value : listOf(input.value)))
+    .filter(Boolean);
+
+/** An input would join pasted lines with spaces. @param {ClipboardEvent & { target: HTMLInputElement }} event */
+function pasteLinesAsList(event) {
+  const { target: input, clipboardData } = event;
+  const lines = (clipboardData?.getData('text') ?? '').trim().split(/\s*\n\s*/);
+  if (lines.length === 1) return;
+  event.preventDefault();
+  input.setRangeText(lines.join(', '), input.selectionStart ?? 0, input.selectionEnd ?? 0, 'end');
+  input.dispatchEvent(new Event('input', { bubbles: true }));
+}
+
 /** One more input appears whenever the last is filled. @param {string} list The ID of the suggestions. */
 function valueInputs(list) {
   const inputs = div('field', h('span', {}, 'Value'));
@@ -226,12 +243,13 @@ function valueInputs(list) {
       placeholder: !first && 'or…',
       autocapitalize: 'off',
       autocomplete: 'off',
+      onpaste: pasteLinesAsList,
     });
     input.addEventListener('input', add, { once: true });
     inputs.append(input);
   }
   add();
-  return inputs;
+  return withNamesShown(inputs, () => valuesIn(inputs));
 }
 
 /**
@@ -242,7 +260,7 @@ function valueInputs(list) {
  * @param {string} [dialog.note]
  * @param {string} [dialog.scope]
  * @param {boolean} [dialog.profiles] Whether to offer profile values too.
- * @param {boolean} [dialog.numeric] Whether the named properties may be numbers, as profile values may.
+ * @param {boolean} [dialog.numeric] Whether the named properties are those of events, which may be numbers or have other names.
  * @param {(name: string) => Promise<Json[]> | Json[]} [dialog.suggest] Rows with a `value`.
  * @param {(filter: Filter) => unknown} apply
  */
@@ -254,11 +272,11 @@ export function askFilter(
 ) {
   const suggestions = h('datalist', { id: 'filter-values' });
   const profile = profileNameField(signal, project);
-  const subject = select(
-    profiles ? [...labels, ['', 'Profile value…']] : [...labels],
-    [...labels.keys()][0],
-    change,
-  );
+  const other = h('fieldset', {}, textField('Name of the property', 'other', { required: true }));
+  const subjects = new Map(labels);
+  if (profiles) subjects.set('', 'Profile value…');
+  if (numeric && !isShared) subjects.set(OTHER, 'Other property…');
+  const subject = select([...subjects], [...labels.keys()][0], change);
   const condition = select(Object.entries({ ...OPERATORS, ...BOUNDS }), 'is', showValue);
   const texts = h('fieldset', {}, valueInputs(suggestions.id));
   const bound = h(
@@ -275,6 +293,7 @@ export function askFilter(
   /** @param {string} name */
   async function change(name) {
     profile.hidden = profile.disabled = name !== '';
+    other.hidden = other.disabled = name !== OTHER;
     for (const option of condition.options)
       option.hidden = option.disabled = option.value in BOUNDS && !numeric && name !== '';
     if (condition.selectedOptions[0].disabled) condition.value = 'is';
@@ -289,21 +308,22 @@ export function askFilter(
     );
   }
   /** @param {FormData} data */
-  const action = async (data) =>
-    apply({
+  async function action(data) {
+    const values = data.has('bound') ? [String(data.get('bound'))] : valuesIn(texts);
+    if (values.length === 0) throw new Error('Enter a value.');
+    return apply({
       scope: subject.value ? scope : 'person',
-      name: subject.value || String(data.get('profile')),
+      name: String(data.get('profile') ?? data.get('other') ?? subject.value),
       operator: condition.value,
-      values: data
-        .getAll(condition.value in BOUNDS ? 'bound' : 'value')
-        .map((text) => valueOf(subject.value, String(text), suggested))
-        .filter(Boolean),
+      values: values.map((text) => valueOf(subject.value, text, suggested)),
     });
+  }
   ask(
     { title, confirm: 'Apply', action },
     note && h('p', { class: 'muted' }, note),
     div('pair', field('Property', subject), field('Condition', condition)),
     profile,
+    other,
     texts,
     bound,
     suggestions,

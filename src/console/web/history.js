@@ -5,13 +5,13 @@ import {
   button,
   card,
   code,
+  codeBlock,
   download,
   empty,
   facts,
   failure,
   field,
   form,
-  jsonBlock,
   loading,
   pageHeader,
   preview,
@@ -22,7 +22,14 @@ import { csvButton } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { number } from './format.js';
-import { exportRows, payloadText, readPage } from './history_read.js';
+import {
+  compacted,
+  downloadLines,
+  exportRows,
+  indented,
+  payloadText,
+  readPage,
+} from './history_read.js';
 import { PAGE_ROWS, live, pagedTable } from './live.js';
 import { routeParams, setParams } from './route.js';
 
@@ -74,7 +81,7 @@ function showEvent(event) {
   }
   showDetails(
     'History event',
-    div('stack', jsonBlock(event), result),
+    div('stack', codeBlock(indented(event.line)), result),
     button('Download proof', downloadProof),
   );
 }
@@ -129,10 +136,7 @@ const pageButton = (label, enabled, position) =>
 
 /** An event's details are indented, so a field copied from them matches nothing as it is. */
 function compactSearchButton(text = '') {
-  const compact = text
-    .trim()
-    .replace(/,$/, '')
-    .replace(/"\s*:\s*/g, '":');
+  const compact = compacted(text);
   if (compact === text || compact === '') return null;
   return button('Search as compact JSON', () => setParams({ text: compact }));
 }
@@ -200,7 +204,10 @@ function eventList(signal) {
     shown.abort();
     shown = new AbortController();
     const current = shown.signal;
-    for (const input of inputs) input.value = chosen[input.name] ?? '';
+    for (const input of inputs) {
+      input.value = chosen[input.name] ?? '';
+      if (input instanceof HTMLInputElement) input.defaultValue = input.value;
+    }
     Object.assign(toggle, { textContent: 'Pause', hidden: !isLive });
     replace(state, isLive && badge('Live', 'good'));
     if (list.contains(document.activeElement)) list.focus();
@@ -233,12 +240,17 @@ function eventList(signal) {
     h('button', {}, 'Filter'),
   );
   const csv = csvButton('history', () => exportRows(queryOf(params()), signal));
+  const lines = Object.assign(
+    button('NDJSON', () => downloadLines(queryOf(params()), signal), 'switch csv'),
+    { ariaLabel: 'Download history NDJSON', title: 'The stored lines, with their hashes' },
+  );
   signal.addEventListener('abort', () => shown.abort());
   addEventListener('paramschange', show, { signal });
   show();
   return {
-    element: card({ title: 'Events', actions: [state, toggle, csv] }, filters, list),
-    apply,
+    element: card({ title: 'Events', actions: [state, toggle, csv, lines] }, filters, list),
+    /** @param {Json} filter */
+    narrow: (filter) => apply({ ...Object.fromEntries(new FormData(filters)), ...filter }),
   };
 }
 
@@ -301,7 +313,7 @@ export async function historyView(signal) {
     div(
       'with-aside',
       events.element,
-      div('stack', streams(signal, events.apply), signedHead(signal)),
+      div('stack', streams(signal, events.narrow), signedHead(signal)),
     ),
   ];
 }

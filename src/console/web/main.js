@@ -33,7 +33,7 @@ import { overviewView } from './overview.js';
 import { forgetChoices } from './project_tabs.js';
 import { projectsView } from './projects.js';
 import { queryView } from './query.js';
-import { routePath } from './route.js';
+import { routePath, setStartPage } from './route.js';
 import { sharedView } from './shared.js';
 
 /** @typedef {(signal: AbortSignal, path: string[]) => Promise<import('./dom.js').Content>} View */
@@ -186,6 +186,10 @@ async function showView(signal) {
   const [named, ...path] = routePath().slice(2).split('/');
   const name = named || (await startSection(signal));
   if (signal.aborted) return;
+  if (!named)
+    setStartPage(
+      name === 'projects' && caller.project ? `projects/${caller.project}` : (name ?? ''),
+    );
   const section = SECTIONS.find((each) => each.allowed() && each.name === name);
   const view = isShared ? sharedView : (section?.view ?? unavailableView);
   const main = h('main', { tabindex: -1 }, loading());

@@ -1,8 +1,9 @@
 // The patterns that count many paths as one page.
 import { api, projectPath } from './api.js';
-import { button, card, code, field, prose } from './components.js';
+import { button, card, code, prose } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
+import { listField, listOf } from './fields.js';
 import { live } from './live.js';
 
 const REFRESH_MS = 60000;
@@ -15,12 +16,7 @@ export function pageGroupsCard(signal, project) {
   const action = (data) =>
     api(projectPath(project), {
       method: 'PATCH',
-      body: {
-        page_groups: String(data.get('patterns'))
-          .split('\n')
-          .map((line) => line.trim())
-          .filter(Boolean),
-      },
+      body: { page_groups: listOf(data.get('patterns')) },
     });
   const edit = async () =>
     ask(
@@ -32,20 +28,11 @@ export function pageGroupsCard(signal, project) {
           '`:name` matches one segment, and a final `*` the rest. The first matching pattern names the page.',
         ),
       ),
-      field(
-        'Patterns, one per line',
-        h(
-          'textarea',
-          {
-            name: 'patterns',
-            rows: 8,
-            placeholder: '/orders/:id\n/docs/*',
-            autocapitalize: 'off',
-            spellcheck: 'false',
-          },
-          (await load()).join('\n'),
-        ),
-      ),
+      listField('Patterns', 'patterns', {
+        rows: 8,
+        placeholder: '/orders/:id\n/docs/*',
+        names: await load(),
+      }),
     );
   const list = live(
     signal,

@@ -27,6 +27,8 @@ import { OF_PERSON, timeline } from './timeline.js';
 
 const IDS_SHOWN = 100;
 const IDLE_MS = 60000;
+/** The profile values that the search reads, in the order in which they name a person. */
+const NAME_KEYS = ['name', '$name', 'Name', 'email', '$email', 'Email'];
 /** As {{device pattern}} in analysis.sql. */
 const DEVICE_ID = /^([0-9a-fA-F]{8,}(-[0-9a-fA-F]+){4}[RS]?$|[0-9a-zA-Z_-]{22}$|cookieless_)/;
 
@@ -36,16 +38,20 @@ const preferredId = (ids) => ids.filter((id) => !DEVICE_ID.test(id)).sort()[0] ?
 /** @param {unknown} value */
 const textOf = (value) => (typeof value === 'string' ? value : '');
 
-/** @param {Json} person */
-const displayName = ({
-  properties: { name, email, $name, $email } = {},
-  distinct_ids: ids,
-  person_id: id,
-}) => textOf(name) || textOf($name) || textOf(email) || textOf($email) || preferredId(ids) || id;
+/** @param {Json} [properties] */
+const profileName = (properties = {}) =>
+  NAME_KEYS.map((key) => textOf(properties[key])).find(Boolean);
 
 /** @param {Json} person */
-const kindBadge = ({ is_identified: identified }) =>
-  identified ? badge('Identified', 'good') : badge('Anonymous');
+const displayName = ({ properties, distinct_ids: ids, person_id: id }) =>
+  profileName(properties) || preferredId(ids) || id;
+
+/** An application can also name a user without an identify call: with its own ID, and a name or email. @param {Json} person */
+function kindBadge({ is_identified: identified, distinct_ids: ids, properties }) {
+  const hasOwnId = !ids.every((/** @type {string} */ id) => DEVICE_ID.test(id));
+  if (identified || (hasOwnId && profileName(properties))) return badge('Identified', 'good');
+  return badge(hasOwnId ? 'Not identified' : 'Anonymous');
+}
 
 /** @param {AbortSignal} signal @param {string} project */
 function search(signal, project) {
@@ -73,7 +79,7 @@ function search(signal, project) {
       text() || filters().length
         ? empty(
             'No matching persons',
-            'Search for part of an ID, an email address or a name, or remove a filter.',
+            'The search reads IDs, and `email` and `name` in profiles. For any other profile value, add a filter.',
           )
         : empty('No persons yet', 'They appear with their first event.'),
     refreshMs: IDLE_MS,
@@ -99,7 +105,7 @@ function search(signal, project) {
       { title: 'Filter by a profile value', labels: new Map(), profiles: true },
       (filter) => update(filterAddition(routeParams(), filter)),
     );
-  const submit = () => update({ search: input.value.trim() });
+  const submit = () => update({ search: input.value });
   return card(
     {
       title: 'Persons',

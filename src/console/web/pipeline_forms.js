@@ -3,6 +3,7 @@ import { post } from './api.js';
 import { checkbox, choiceField, codeBlock, field, filled, textField } from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { div, h } from './dom.js';
+import { listField, listOf } from './fields.js';
 
 /** @param {string | undefined} text */
 const lines = (text = '') =>
@@ -39,7 +40,10 @@ export function createWebhook(path) {
   const sourcesField = h(
     'div',
     { hidden: true },
-    textField('History sources (empty for all)', 'sources', { placeholder: 'crm, billing' }),
+    listField('History sources (empty for all)', 'sources', {
+      placeholder: 'crm, billing',
+      rows: 1,
+    }),
   );
   sourceField.addEventListener('change', ({ target }) => {
     sourcesField.hidden = /** @type {HTMLSelectElement} */ (target).value !== 'history';
@@ -49,8 +53,8 @@ export function createWebhook(path) {
     const { sources, names, headers, batch_max: batchMax = '1', ...rest } = filled(data);
     const { secret } = await post(path, {
       ...rest,
-      sources: sourcesField.hidden ? undefined : sources?.split(/[\s,]+/).filter(Boolean),
-      names: lines(names),
+      sources: sourcesField.hidden || !sources ? undefined : listOf(sources),
+      names: listOf(names),
       headers: parseHeaders(headers),
       batch_max: Number(batchMax),
     });
@@ -77,7 +81,7 @@ export function createWebhook(path) {
       textField('Items per request', 'batch_max', { type: 'number', min: 1, max: 1000, value: 1 }),
     ),
     sourcesField,
-    linesField('Only these names, one per line (optional)', 'names', 'signup\npurchase'),
+    listField('Only these names (optional)', 'names', { placeholder: 'signup, purchase' }),
     linesField('Headers, one per line (optional)', 'headers', 'Authorization: Bearer …'),
   );
 }

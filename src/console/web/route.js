@@ -2,6 +2,13 @@
 
 export const routePath = () => location.hash.split('?')[0] || '#/';
 
+let startPath = '#/';
+
+/** Which page an address without a path shows depends on the key, so parameters get that page's path. @param {string} name */
+export function setStartPage(name) {
+  startPath = `#/${name}`;
+}
+
 export const routeParams = () => new URLSearchParams(location.hash.slice(routePath().length));
 
 /** Leaves out empty values. @param {string} path @param {Record<string, string | undefined> | URLSearchParams} params */
@@ -23,7 +30,7 @@ export function setParams(changes) {
     params.delete(name);
     for (const value of [values].flat()) params.append(name, value);
   }
-  const hash = withParams(routePath(), params);
+  const hash = withParams(routePath() === '#/' ? startPath : routePath(), params);
   if (hash !== location.hash) history.pushState(null, '', hash);
   dispatchEvent(new Event('paramschange'));
 }

@@ -23,8 +23,8 @@ def listed(methods, paths):
 
 
 ANYONE = (
-    listed("GET", "/ /console /console/ /console/* /healthz /readyz /api/v1/openapi.json "
-                  "/.well-known/oauth-protected-resource/*")
+    listed("GET", "/ /console /console/ /console/* /console/*/* /console/*/*/* /console/*/*/*/* /healthz /readyz "
+                  "/api/v1/openapi.json /.well-known/oauth-protected-resource/*")
     # What SDKs load is the same for every project. The patterns under /i only report an unknown endpoint.
     | listed("GET", "/api/early_access_features /array/*/config /array/*/config.js /sourceConfig /static/* /static/*/* "
                     "/v1/projects/*/settings")

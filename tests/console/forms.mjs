@@ -1,0 +1,238 @@
+// What a person types works or is refused in plain words, and what is erased or downloaded is what the page says.
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import { after, before, test } from 'node:test';
+import { freePort } from '../../tests/clients/server.mjs';
+import { WEEK, addFilter, choose, event, follow, shows, view } from './analytics.mjs';
+import {
+  audit, browser, click, dialog, downloaded, open, page, post, rowCount, rows, see, server, signIn, until, work,
+} from './fixture.mjs';
+
+const RECEIVER = `127.0.0.1:${await freePort()}`; // No event follows the webhook's creation, so nothing is sent.
+const DEVICE = '01900000-0000-7000-8000-000000000000';
+const EMAIL = 'eve@example.com';
+const settings = () => server.api('/api/v1/projects/shop');
+const chips = (...expected) => shows(page.locator('.chip'), expected);
+const names = (...expected) => shows(dialog.locator('.name:visible'), expected);
+const visitors = (expected) => shows(page.locator('.metrics .value').first(), [expected]);
+
+async function newTab() {
+  const [tab] = await Promise.all([page.context().waitForEvent('page'), page.evaluate(() => void window.open('about:blank'))]);
+  return tab;
+}
+
+before(async () => {
+  fs.writeFileSync(`${work}/key`, 'ab'.repeat(32), { mode: 0o600 });
+  await server.start('--pipeline-allow', RECEIVER, '--pipeline-key-file', `${work}/key`);
+  await post('/batch', { api_key: await server.project('shop'), batch: [
+    view(DEVICE, '24T10:00', '/', { $browser: 'Odd, new ' }),
+    view('eve', '24T10:00', '/café', { $set: { email: EMAIL } }),
+    view('staff-1', '24T10:00', '/', { $set: { email: 'sam@staff.example' } }),
+    event('paid', 'customer-4711', '24T11:00', { plan: 'a, b' }),
+    event('$identify', 'user-8', '24T12:00', { $set: { Email: 'kim@example.com' } }),
+  ] });
+  await server.cli('wait');
+  await signIn();
+});
+after(() => Promise.all([browser.close(), server.stop()]));
+
+test('an exclusion is trimmed, a blank one is refused, and each value is a chip', async () => {
+  await open('projects/shop/setup');
+  await addFilter('Add exclusion', { profile: ' email ' }, 'contains', '@staff.example ');
+  await chips('Profile: email contains @staff.example');
+  await addFilter('Add exclusion', 'Host', 'is', ' ');
+  assert(await dialog.getByLabel('Value', { exact: true }).evaluate((input) => input.validity.valueMissing));
+  await page.keyboard.type(',\n');
+  await see('Enter a value', dialog);
+  await dialog.getByLabel('Value', { exact: true }).clear();
+  await page.context().grantPermissions(['clipboard-write']);
+  await page.evaluate(() => navigator.clipboard.writeText('localhost \r\ndev.example\n'));
+  await page.keyboard.press('Control+V');
+  await names('localhost', 'dev.example');
+  await page.keyboard.press('Enter');
+  await dialog.waitFor({ state: 'detached' });
+  await addFilter('Add exclusion', 'Path', 'is', '/admin/*');
+  await see(/^Write a page group[^{]*“starts with”/, dialog);
+  await audit('exclusion');
+  await dialog.getByLabel('Value', { exact: true }).fill('/né');
+  await click('Apply');
+  await chips('Host is localhost', 'Host is dev.example', 'Path is /né', 'Profile: email contains @staff.example');
+  await click('Remove filter: Host is localhost');
+  await chips('Host is dev.example', 'Path is /né', 'Profile: email contains @staff.example');
+  await click('Remove filter: Path is /né');
+  await chips('Host is dev.example', 'Profile: email contains @staff.example');
+  assert.deepEqual((await settings()).exclude, { hosts: { is: ['dev.example'] }, persons: { email: { contains: ['@staff.example'] } } });
+  await open(`projects/shop/traffic?${WEEK}`);
+  await visitors('2');
+});
+
+test('a suggested value is taken as it is, and a property can be typed', async () => {
+  await click('Add filter');
+  await choose('Property', 'Browser');
+  await dialog.locator('datalist option[value="Odd, new "]').waitFor({ state: 'attached' });
+  await dialog.getByLabel('Value', { exact: true }).fill('Odd, new ');
+  await click('Apply');
+  await chips('Browser is "Odd, new "');
+  await visitors('1');
+
+  await open(`projects/shop/trends?event=paid&${WEEK}`);
+  await click('Add filter');
+  await choose('Property', 'Other property…');
+  await page.getByLabel('Name of the property').fill('plan ');
+  await dialog.getByLabel('Value', { exact: true }).fill('"a, b');
+  await click('Apply');
+  await see('Close the quote', dialog);
+  await dialog.getByLabel('Value', { exact: true }).fill('"a, b", “c, d”');
+  await names('a, b', 'c, d');
+  await audit('other-property');
+  await click('Apply');
+  await chips('plan is a, b or c, d');
+  await page.getByRole('button', { name: '1', exact: true }).first().waitFor();
+});
+
+test('lists take commas and lines alike, and come back as they were saved', async () => {
+  await open('projects/shop/pipelines');
+  await click('New webhook');
+  await page.getByLabel('URL').fill(`http://${RECEIVER}`);
+  await page.getByLabel('Only these names').fill('order, refund \n"Paid, ""late"""');
+  await names('order', 'refund', 'Paid, "late"');
+  await audit('webhook-names');
+  const [response] = await Promise.all([page.waitForResponse((each) => each.request().method() === 'POST'), click('Create webhook')]);
+  assert.deepEqual((await response.json()).names, ['order', 'refund', 'Paid, "late"']);
+
+  await open('projects/shop/setup');
+  await click('Edit page groups');
+  await page.getByLabel('Patterns').fill('/docs/*, orders');
+  await click('Save page groups');
+  await see(/^Pattern 2 must begin with \//, dialog);
+  await page.getByLabel('Patterns').fill('/docs/*, "/map/1,2/:id"');
+  await click('Save page groups');
+  await dialog.waitFor({ state: 'detached' });
+  await click('Edit page groups');
+  await names('/docs/*', '/map/1,2/:id');
+  await audit('page-group-list');
+  assert.deepEqual((await settings()).page_groups, ['/docs/*', '/map/1,2/:id']);
+});
+
+test('the search finds a part of any ID and a capitalized email, with the right badge', async () => {
+  await open('projects/shop/persons');
+  for (const [text, ...cells] of [[' 471 ', 'customer-4711', 'Not identified'], ['KIM@', 'kim@example.com', 'Identified'],
+    ['eve@', EMAIL, 'Identified'], ['7000', DEVICE, 'Anonymous']]) {
+    await page.getByRole('searchbox').fill(text);
+    await page.keyboard.press('Enter');
+    await shows(rows.locator('a, .badge'), cells);
+  }
+  await page.getByRole('searchbox').fill('nobody');
+  await page.keyboard.press('Enter');
+  await see('For any other profile value, add a filter');
+});
+
+test('messages name what the page shows', async () => {
+  await open(`projects/shop/trends?event=paid&breakdown=email&${WEEK}`);
+  await see('if it is in the profile, break down by “Profile value…”');
+  await server.cli('saved-report', 'save', 'shop', 'Taken', 'trend', '--request', '{"days":7}');
+  await click('Save');
+  await page.getByLabel('Name', { exact: true }).fill('Taken ');
+  await click('Save report');
+  await see(/^Another report has this name\. Choose another name/, dialog);
+  assert.equal((await page.goto(`${server.url}/console/projects/shop`)).status(), 404);
+  await audit('not-found');
+  await follow('Open the console');
+  await see('Sign out');
+});
+
+test('an erasure clears the shown and the remembered reports of every tab', async () => {
+  const byEmail = `projects/shop/trends?event=$pageview&profile=email&${WEEK}`;
+  const [showing, away] = [await newTab(), await newTab()];
+  for (const tab of [showing, away, page]) {
+    await tab.goto(`${server.url}/console/#/${byEmail}`);
+    await see(EMAIL, tab.locator('tbody'));
+  }
+  await away.getByRole('link', { name: 'Events', exact: true }).click();
+  await away.getByRole('link', { name: 'eve', exact: true }).waitFor();
+  await open('projects/shop/persons?id=eve');
+  await click('Erase person');
+  await dialog.getByLabel('Also remove the bytes').uncheck();
+  await click('Erase person', dialog);
+  await see('The person is hidden');
+  await until('the open report has lost the person', async () =>
+    (await showing.locator('tbody tr').count()) > 0 && !(await showing.content()).includes(EMAIL));
+  for (const tab of [away, page]) {
+    const held = Promise.withResolvers();
+    await tab.route(/\/trend$/, (route) => held.resolve(route), { times: 1 });
+    await tab.goto(`${server.url}/console/#/${byEmail}`);
+    const route = await held.promise;
+    assert(!(await tab.content()).includes(EMAIL), 'while the report loads');
+    await route.continue();
+    await see('(not set)', tab.locator('tbody'));
+    assert(!(await tab.content()).includes(EMAIL));
+  }
+  await Promise.all([showing.close(), away.close()]);
+});
+
+test('a payload is shown, searched and downloaded as it is stored', async () => {
+  const payload = '{"10":{"payload":"a, \\"b\\": {"},"9":[[],{},1.5],"z":"é"}';
+  await post('/v1/events', `{"source":"crm","batch_id":"b","events":[${[['leads', '1001', payload], ['users', '1001', '7'],
+    ['users', '1002 ', 'null']].map(([stream, key, text]) => `{"stream":"${stream}","record_key":"${key}","kind":"k","payload":${text}}`)}]}`);
+  await open('history');
+  await page.getByLabel('Record key').fill('1001 ');
+  await click('Filter');
+  await shows(rows.locator('.preview'), ['7', payload]);
+  assert.equal(await downloaded('Download history NDJSON'), await server.cli('replay', '--record-key', '1001'));
+  assert((await downloaded('Download history CSV')).includes(payload.replaceAll('"', '""')));
+  await audit('history-downloads');
+  await click('1001', rows.filter({ hasText: 'crm/leads' }));
+  const shown = await dialog.locator('pre').textContent();
+  assert.deepEqual(JSON.parse(shown), JSON.parse(await server.cli('replay', '--stream', 'leads')));
+  await audit('history-event');
+  await click('Close');
+  await page.getByLabel('Payload contains').fill(shown.slice(shown.indexOf('"10"'), shown.indexOf('"z"')));
+  await click('Filter');
+  await click('Search as compact JSON');
+  await shows(rows.locator('.preview'), [payload]);
+
+  await open('history?record_key=1002+');
+  await page.getByLabel('Kind').fill('k');
+  await click('Filter');
+  await shows(rows.locator('.preview'), ['null']);
+});
+
+test('a failure goes with the next action', async () => {
+  await page.route(/last=250/, (route) => route.abort(), { times: 1 });
+  await click('Download history CSV');
+  await see('did not respond');
+  await downloaded('Download history CSV');
+  assert.equal(await page.getByRole('button', { name: 'Dismiss' }).count(), 0);
+});
+
+test("an auditor's search has an address for everyone, and a stream keeps the other filters", async () => {
+  const key = JSON.parse(await server.cli('key', 'create', '--instance', '--scopes', 'history:read', '--json'));
+  await click('Sign out');
+  await see('Or paste a service key');
+  await page.goto(`${server.url}/console/`);
+  await page.getByLabel('service key').fill(` ${key.token} `);
+  await click('Sign in');
+  await page.getByLabel('Record key').fill('1001');
+  await click('Filter');
+  await click('crm/users');
+  await rowCount(1 + 2);
+  assert.equal(new URL(page.url()).hash, '#/history?source=crm&stream=users&record_key=1001');
+});
+
+test('a shared link works without the newest functions, and says when it is revoked', async () => {
+  const key = JSON.parse(await server.cli('key', 'create', 'shop', '--scopes', 'reports:read', '--json'));
+  await page.addInitScript(() => {
+    for (const [owner, ...functions] of [[AbortSignal, 'any'], [Object, 'groupBy'], [Map, 'groupBy'], [Array, 'fromAsync'],
+      [URL, 'parse', 'canParse'], [JSON, 'rawJSON'], [Set.prototype, 'union', 'difference', 'intersection'],
+      [Object.getPrototypeOf(Object.getPrototypeOf([].values())), 'map', 'filter', 'some', 'every', 'find', 'toArray']])
+      for (const name of functions) delete owner[name];
+  });
+  await page.goto('about:blank');
+  await open(`shared/${key.token}?filter.page=/&${WEEK}`);
+  await visitors('1');
+  await see('Next pages');
+  await server.cli('key', 'revoke', 'shop', key.id);
+  await click('Refresh');
+  await see('This link was revoked. Ask for a new one.');
+  await audit('revoked-link');
+});
