@@ -38,3 +38,7 @@ def test_reports_are_remembered_shared_and_usable_by_keyboard(workdir):
 
 def test_traffic_is_compared_and_explored(workdir):
     run_in_chromium(workdir, "traffic.mjs")
+
+
+def test_typed_text_erasures_and_downloads_do_what_they_say(workdir):
+    run_in_chromium(workdir, "forms.mjs")
