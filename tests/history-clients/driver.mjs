@@ -64,6 +64,12 @@ async function checkTypes() {
   for (const kind of [new Set(['noted']), [undefined], [['a', 'b']], {}, Promise.resolve('noted'), NaN]) {
     await assert.rejects(list(client.follow({ kind })), /TypeError: the filter kind/);
   }
+  for (const missing of [undefined, null]) {
+    for (const name of ['stream', 'recordKey', 'record_key']) {
+      assert.throws(() => client.replay({ [name]: missing }), /TypeError: .*omit it/);
+      assert.throws(() => client.follow({ [name]: missing }), /TypeError: .*omit it/);
+    }
+  }
   for (const names of [['a', undefined], [null, 's'], ['a', ['s1', 's2']]]) {
     await assert.rejects(client.update(...names, () => [], { batchId: '2' }), /one source and one stream/);
   }

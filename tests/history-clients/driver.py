@@ -88,6 +88,9 @@ def filter_types():
         raises(TypeError, client.follow, record_key=wrong)
         raises(TypeError, client.streams, source=wrong)
     raises(TypeError, client.replay, contains={"actor": "u7"})
+    for read in client.replay, client.follow:
+        raises(TypeError, read, record_key=None)
+        raises(TypeError, read, stream=None)
     raises(ValueError, client.replay, record_key=[])
     raises(tallyman.ApiError, list, client.replay(record_key=""))
     for names in ("a", None), (None, "s"), ("a", ["s1", "s2"]):

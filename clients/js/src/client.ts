@@ -25,6 +25,16 @@ function checkOptions(method: string, options: object, names: string[]): void {
   if (unknown) throw new TypeError(`${usage}, not ${unknown}`);
 }
 
+/** A missing ID must not widen a read to everybody's events. */
+function checkIds(options: object): void {
+  for (const name of ['stream', 'recordKey', 'record_key']) {
+    const value = (options as Record<string, unknown>)[name];
+    if (name in options && (value === undefined || value === null)) {
+      throw new TypeError(`the filter ${name} is ${value}; omit it to match every event`);
+    }
+  }
+}
+
 function eventList(events: Iterable<NewEvent>): NewEvent[] {
   if (typeof events !== 'object' || !events?.[Symbol.iterator]) throw new TypeError('expected an array of events');
   return [...events];
@@ -73,6 +83,7 @@ export class Client {
 
   /** Iterates over the stored events that match. */
   replay<P = unknown>(options: ReplayOptions = {}): Reader<P> {
+    checkIds(options);
     const { after = null, last, occurredSince, occurredUntil, recordKey, signal, ...filters } = options;
     const query = { record_key: recordKey, occurred_since: occurredSince, occurred_until: occurredUntil, ...filters };
     const operation = this.#operation(signal);
@@ -81,6 +92,7 @@ export class Client {
 
   /** Iterates over the stored events that match, then over new ones. */
   follow<P = unknown>(options: FollowOptions = {}): Reader<P> {
+    checkIds(options);
     const { after = null, deadlineMs = Infinity, onCaughtUp, recordKey, signal, ...filters } = options;
     const operation = this.#operation(signal, deadlineMs);
     const pages = followPages<P>(operation, { record_key: recordKey, ...filters }, after);
@@ -126,12 +138,13 @@ export class Client {
     const { batchId, signal } = options;
     // An undefined key is refused, because it is more likely a missing ID than a wish for the whole stream.
     const recordKey = 'recordKey' in options ? filterText('recordKey', options.recordKey) : undefined;
+    const record = recordKey === undefined ? {} : { recordKey };
     const read = (range: ReplayOptions) => this.replay<P>({ source, stream, signal, ...range });
     const conflicts = this.#operation(signal);
     for (;;) {
       // The frontier is read first, so that it covers no change that `decide` has not seen.
       const newest = recordKey ? await collect(read({ last: 1 })) : undefined;
-      let reader = read({ recordKey });
+      let reader = read(record);
       const stored = await collect(reader);
       const earlier = stored.filter((event) => event.batch_id === batchId);
       if (earlier.length > 0) return this.append(source, earlier.map(asSubmitted), { batchId, signal });
@@ -146,7 +159,7 @@ export class Client {
           return await this.append(source, events, { batchId, precondition, signal });
         } catch (error) {
           if (!(error instanceof FrontierConflict)) throw error;
-          reader = read({ recordKey, after: reader.cursor });
+          reader = read({ ...record, after: reader.cursor });
           if (recordKey && conflicts.msLeft() > 0 && (await collect(reader)).length === 0) {
             precondition.expected_frontier = error.actual_frontier;
           } else if (await conflicts.backOff()) {

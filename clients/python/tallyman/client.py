@@ -11,9 +11,9 @@ from .models import Event, NewEvent, Precondition, Receipt, Retirement, Stream
 from .reader import Reader, Resumable, follow_pages, replay_pages
 from .transport import Endpoint, Operation, Query, format_time
 
-AnyOf = str | Sequence[str] | None
+AnyOf = str | Sequence[str]
 Time = str | date | None
-WHOLE_STREAM: Any = object()  # not None, which is more likely a missing ID
+UNFILTERED: Any = object()  # not None, which is more likely a missing ID
 
 
 def filter_text(name: str, value: object) -> str:
@@ -32,7 +32,11 @@ def filter_text(name: str, value: object) -> str:
 
 def filters(**query: Any) -> Query:
     for name, value in query.items():
-        if isinstance(value, Collection) and not isinstance(value, (str, bytes)):
+        if value is None and name in ("stream", "record_key"):
+            raise TypeError(f"the filter {name} is None; omit it to match every event")
+        if value is UNFILTERED:
+            query[name] = None
+        elif isinstance(value, Collection) and not isinstance(value, (str, bytes)):
             query[name] = [filter_text(name, one) for one in value]
         elif value is not None:
             query[name] = filter_text(name, value)
@@ -83,10 +87,10 @@ class Client:
             batch["stream_precondition"] = precondition
         return cast(Receipt, self._operation().call("/v1/events", {}, batch))
 
-    def replay(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
-               since: Time = None, after: str | None = None, last: int | None = None, before: str | None = None,
-               until: Time = None, contains: str | None = None, occurred_since: Time = None,
-               occurred_until: Time = None) -> Reader:
+    def replay(self, *, source: AnyOf | None = None, stream: AnyOf = UNFILTERED, kind: AnyOf | None = None,
+               record_key: str = UNFILTERED, since: Time = None, after: str | None = None, last: int | None = None,
+               before: str | None = None, until: Time = None, contains: str | None = None,
+               occurred_since: Time = None, occurred_until: Time = None) -> Reader:
         """Iterates over the stored events that match."""
         if contains is not None:  # filters() would take a dict as a list of its keys
             contains = filter_text("contains", contains)
@@ -96,8 +100,8 @@ class Client:
         operation = self._operation()
         return Reader(operation, partial(replay_pages, operation, {**query, "last": last}, {}), after)
 
-    def follow(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
-               since: Time = None, after: str | None = None, deadline: float = math.inf,
+    def follow(self, *, source: AnyOf | None = None, stream: AnyOf = UNFILTERED, kind: AnyOf | None = None,
+               record_key: str = UNFILTERED, since: Time = None, after: str | None = None, deadline: float = math.inf,
                on_caught_up: Callable[[], object] | None = None) -> Reader:
         """Iterates over the stored events that match, then over new ones. Reconnects for `deadline` seconds."""
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
@@ -126,7 +130,7 @@ class Client:
         return cast(Retirement, self._operation().call("/v1/sources/retire", {}, {"source": source}))
 
     def update(self, source: str, stream: str, decide: Callable[[list[Event]], Iterable[NewEvent]], *,
-               batch_id: str, record_key: str = WHOLE_STREAM) -> Receipt | None:
+               batch_id: str, record_key: str = UNFILTERED) -> Receipt | None:
         """Loads a stream and appends what `decide` returns. Repeats both if the stream has changed meanwhile.
 
         With `record_key`, only that record is loaded, and only its changes count.
@@ -134,13 +138,13 @@ class Client:
         """
         if not (isinstance(source, str) and isinstance(stream, str)):
             raise TypeError("update needs one source and one stream, as strings")
-        key = None if record_key is WHOLE_STREAM else filter_text("record_key", record_key)
+        key = None if record_key is UNFILTERED else filter_text("record_key", record_key)
         read = partial(self.replay, source=source, stream=stream)
         conflicts = self._operation()
         while True:
             # The frontier is read first, so that it covers no change that `decide` has not seen.
             newest = [] if key is None else list(read(last=1))
-            stored = list(reader := read(record_key=key))
+            stored = list(reader := read(record_key=record_key))
             if earlier := [as_submitted(event) for event in stored if event["batch_id"] == batch_id]:
                 return self.append(source, earlier, batch_id=batch_id)
             frontier = max((event["event_id"] for event in newest + stored[-1:]), default=None)
@@ -154,7 +158,7 @@ class Client:
                                        precondition=Precondition(stream=stream, expected_frontier=frontier))
                 except FrontierConflict as conflict:
                     may_resend = key is not None and conflicts.seconds_left() > 0
-                    if may_resend and not list(reader := read(record_key=key, after=reader.cursor)):
+                    if may_resend and not list(reader := read(record_key=record_key, after=reader.cursor)):
                         frontier = conflict.actual_frontier
                     elif conflicts.back_off():
                         break
