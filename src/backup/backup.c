@@ -109,11 +109,9 @@ static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err
     }
     r = r != 0 ? r : check_displaced(buf_slice(&answer.body), "queue", e);
     r = r != 0 ? r : check_displaced(buf_slice(&answer.body), "journal", e);
-    if (r == 0 && !b->options.replace && is_history_cut(buf_slice(&answer.body))) {
+    b->history_cut = r == 0 && is_history_cut(buf_slice(&answer.body));
+    if (b->history_cut && !b->options.replace) {
         r = err_set(e, ERR_CORRUPT, "damage has cut off the history's end. " LOST_END_REMEDY);
-    } else if (r == 0 && is_history_cut(buf_slice(&answer.body))) {
-        output_error("backup",
-                     "the history is cut: a backup can hold only the events before the damage");
     }
     if (r == 0) {
         server_reserve_from_status(b->data, buf_slice(&answer.body));
@@ -396,6 +394,10 @@ int backup_run(struct backup *b, const char *data, const char *dir,
 
         r = backup_prove(b->tree, &b->about, &b->last, &history_continues, &lost, e);
         r = backup_add_remedy(r, &lost, e);
+    }
+    if (r == 0 && b->options.replace && (b->history_cut || b->about.events < marked)) {
+        backup_add_violation(&b->violations,
+                             "the history is cut: this backup holds only the events before that");
     }
     if (r == 0) {
         r = check_files(b, e);

@@ -78,6 +78,7 @@ struct backup {
     uint64_t moved;      /* bytes, for progress */
     uint64_t copied_files, copied_bytes, kept_files, kept_bytes;
     struct file_violations violations;
+    bool history_cut;        /* as the running server reports it */
     bool engine_expected;    /* the server runs an engine, which may still be starting */
     struct err engine_error; /* why the engine's data was left out */
     struct err surplus_kept; /* why a lower `keep` has removed nothing yet */

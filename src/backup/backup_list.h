@@ -47,7 +47,7 @@ struct backup_about {
     uint8_t head[SHA256_LEN];
     uint64_t files, bytes;
     uint64_t keep;            /* backups that the directory retains; 0: it has no others by count */
-    uint64_t file_violations; /* of uploads and their records, found when it was made */
+    uint64_t file_violations; /* of uploads and their records, and one for a cut history */
     uint64_t losses;          /* runs since the last intact one that found a new violation */
     uint64_t last_intact;     /* with violations: the last backup without any, which is retained */
     char engine[16];          /* "absent", "copied", "left_out" */

@@ -139,8 +139,10 @@ static void report_incomplete(const struct restore_result *t, const char *data)
                            "restore --list` shows what each lacks");
     }
     if (t->about.file_violations > 0) {
-        output_error(VERB, "incomplete: this backup lacks files that were damaged or missing; "
-                           "`tallyman verify` names them, and another backup may have them");
+        output_error(VERB,
+                     "incomplete: this backup lacks files that were damaged or missing, or its "
+                     "history is cut. `tallyman verify` names any such files, and an earlier "
+                     "backup may have what is missing");
     }
     if (t->inherits_review) {
         output_error(VERB,
@@ -192,9 +194,10 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
     report_events(&result.about);
     report_decisions(&result, how->undo_from_ms);
     if (backup_exists(data, MEMBERSHIP_FILE, NULL) == 1) {
-        output_error(VERB, "this is a backup of a cluster node, so the notes above apply only "
-                           "after `tallyman cluster leave`. Otherwise it rejoins the cluster with "
-                           "the cluster's current data, and may take over and deliver at once");
+        output_error(VERB,
+                     "this is a backup of a cluster node, so the notes above apply only "
+                     "after `tallyman cluster leave --yes`. Otherwise it rejoins the cluster "
+                     "with the cluster's current data, and may take over and deliver at once");
     }
     if (!json) {
         restore_summary_print(&result, data);

@@ -7,9 +7,9 @@
 #include "base/err.h"
 
 #define BACKUP_WARNING_BYTES 512
-#define BACKUP_FILES_WARNING                                                                     \
-    "damaged or missing files were left out: restore each that `tallyman verify` names, or run " \
-    "`tallyman park give-up ID`"
+#define BACKUP_FILES_WARNING                                                                    \
+    "damaged or missing data was left out: restore each file that `tallyman verify` names, or " \
+    "for an upload run `tallyman park give-up ID`"
 
 enum backup_place { BACKUP_LOCAL, BACKUP_OFFSITE, BACKUP_PLACES };
 

@@ -2,7 +2,7 @@
 import shutil
 
 import pytest
-from conftest import batch, event, replay_all, verify
+from conftest import batch, event, replay_all, tallyman, verify
 from salvage import salvage
 from waiting import wait_for
 from wrong_clock import restart_with_clock
@@ -102,8 +102,12 @@ def test_the_events_before_a_cut_do_not_pass_for_the_whole_history(make_server, 
     assert followed.stdout.count("\n") == 5 and "damaged" in followed.stderr
     assert "replace only the damaged lines" in server.cli("status", check=1).stderr
     assert "cut off" in server.cli("backup", str(workdir / "backup"), check=3).stderr
-    code = 0 if path.name == "tail.ndjson" else 3  # a damaged closed generation fails the verification
-    assert "history is cut" in server.cli("backup", str(workdir / "rest"), "--replace", check=code).stderr
+    code = 4 if path.name == "tail.ndjson" else 3  # a damaged closed generation fails the verification
+    rest = server.cli("backup", str(workdir / "rest"), "--replace", check=code)
+    assert "verified" not in rest.stdout
+    if code == 4:
+        restored = tallyman("restore", str(workdir / "rest"), "--data", str(workdir / "restored"), "--verify")
+        assert restored.returncode == 4 and "history is cut" in restored.stderr and "history is cut" in rest.stderr
 
     server.stop()
     path.write_bytes(b"".join(lines))
@@ -125,7 +129,7 @@ def test_verify_notices_that_a_tail_from_a_backup_lacks_events(make_server, work
     assert "has 1 events and does not continue the 3" in server.cli("verify", check=3).stdout
     for name in "backup", "new":
         assert "only 1 of the 3 events" in server.cli("backup", str(workdir / name), check=3).stderr
-    server.cli("backup", str(workdir / "rest"), "--replace", check=0)
+    assert "history is cut" in server.cli("backup", str(workdir / "rest"), "--replace", check=4).stderr
     assert server.start().get("/v1/head").status == 200
     server.cli("backup", str(workdir / "new"), check=0)
     server.stop()
