@@ -9,7 +9,7 @@
 #define US_PER_SECOND 1000000
 
 /* An older server ignores the parameter, and would store the events. */
-static bool offers_dry_run(const struct import_effects *fx)
+static bool offers_dry_run(struct import_effects *fx)
 {
     struct client_request request = fx->dry_run;
     struct client_answer response = {0};
@@ -22,6 +22,7 @@ static bool offers_dry_run(const struct import_effects *fx)
     bool offered = fx->client != NULL && client_copy(&client, fx->client, &e) == 0 &&
                    client_do(client, &request, &response, &e) == 0 && response.status == 200 &&
                    json_member(buf_slice(&response.body), SLICE("dry_run"), &echo);
+    fx->is_refused = import_is_refusal(&response);
     client_answer_free(&response);
     client_close(client);
     return offered;
@@ -77,6 +78,7 @@ static void check_period(struct import_effects *fx, const char *file, uint64_t l
         (void)snprintf(fx->overlap_file, sizeof fx->overlap_file, "%s", file);
         fx->overlap_line = line;
     }
+    fx->overlaps_segment |= event->is_segment;
     fx->looks_live |= event->is_own_export ||
                       (o->attempt != NULL && strcmp(o->source, IMPORT_DEFAULT_SOURCE) != 0);
     if (!has_new_event(&fx->overlap) || (fx->looks_live && fx->overlap.probed.duplicates == 0)) {
@@ -87,18 +89,31 @@ static void check_period(struct import_effects *fx, const char *file, uint64_t l
 static void report_overlap(struct import_effects *fx)
 {
     char when[TIMEFMT_US_LEN + 1];
+    const char *segment =
+        fx->overlaps_segment ? ". A Segment call that also arrived live is stored once if you pass "
+                               "--source with the name of its write key"
+                             : "";
 
     timefmt_us(when, fx->project.first_live_us);
+    if (fx->project.cannot_query) {
+        import_messages_doubt(
+            fx->messages, fx->overlap_file, fx->overlap_line,
+            "the import may overlap live events, because it has events from after "
+            "the project was created, and the server cannot run the query that "
+            "would tell. To leave them out, pass --before %.19sZ%s",
+            when, segment);
+        return;
+    }
     import_messages_doubt(
         fx->messages, fx->overlap_file, fx->overlap_line,
         "the import overlaps the project's live events, or an earlier import with another source; "
         "what both recorded counts twice unless it has the same ID. %s record the same activity, "
-        "pass --before %.19sZ",
+        "pass --before %.19sZ%s",
         fx->options->before != NULL
             ? "Test events from before you went live also cause this; in that case, keep your "
               "--before and add --yes. Otherwise, if both"
             : "If they",
-        when);
+        when, segment);
 }
 
 /* ---- webhooks ---- */
@@ -151,13 +166,16 @@ static void report_webhooks(struct import_effects *fx)
     }
 }
 
-/* ---- both ---- */
+/* ---- all effects ---- */
 
 void import_effects_add(struct import_effects *fx, const char *file, uint64_t line,
                         const struct import_event *event)
 {
     check_period(fx, file, line, event);
     check_webhooks(fx, event);
+    if (fx->project.lacked[0] != '\0' && !has_new_event(&fx->unchecked)) {
+        probe(fx, &fx->unchecked, event->text);
+    }
 }
 
 static bool takes_place(struct import_effect *effect)
@@ -181,12 +199,20 @@ void import_effects_settle(struct import_effects *fx, bool is_whole)
     if (takes_place(&fx->webhook)) {
         report_webhooks(fx);
     }
+    if (takes_place(&fx->unchecked) && !fx->is_refused && !fx->is_unchecked_reported) {
+        fx->is_unchecked_reported = true;
+        import_messages_doubt(fx->messages, NULL, 0,
+                              "the import may count events twice or send them to a webhook; to "
+                              "check that, use a key that also has %s",
+                              fx->project.lacked);
+    }
 }
 
 void import_effects_free(struct import_effects *fx)
 {
     stop_probing(&fx->overlap);
     stop_probing(&fx->webhook);
+    stop_probing(&fx->unchecked);
     import_project_free(&fx->project);
     buf_free(&fx->name);
 }

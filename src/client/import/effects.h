@@ -20,12 +20,14 @@ struct import_effects {
         bool is_possible;
         struct import *probe; /* gets the events that would have it; NULL if all count as new */
         struct import_totals probed;
-    } overlap, webhook;
-    char overlap_file[512]; /* with the line: the first event in the live period */
+    } overlap, webhook, unchecked; /* any event has the last, if the key lacks a scope */
+    char overlap_file[512];        /* with the line: the first event in the live period */
     uint64_t overlap_line;
-    bool is_overlap_reported;
-    bool looks_live; /* the overlapping events would count as live once they are stored */
-    struct buf name; /* scratch */
+    bool is_overlap_reported, is_unchecked_reported;
+    bool overlaps_segment; /* one of the overlapping events is a Segment call */
+    bool is_refused;       /* the key may not import, which the import itself reports */
+    bool looks_live;       /* the overlapping events would count as live once they are stored */
+    struct buf name;       /* scratch */
 };
 
 void import_effects_add(struct import_effects *fx, const char *file, uint64_t line,

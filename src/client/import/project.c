@@ -1,4 +1,4 @@
-/* A key with only events:write may import, and so may a server that cannot run queries. */
+/* A key may have only events:write, and a server may be unable to run queries. */
 #include "client/import/project.h"
 
 #include <stdio.h>
@@ -28,14 +28,29 @@ struct reader {
     bool unreachable;
 };
 
-static bool lacks_means(const struct client_answer *response)
+bool import_is_refusal(const struct client_answer *response)
 {
-    return response->status == 401 || response->status == 403 || response->status == 404 ||
-           client_answer_is(response, 503, "engine_unavailable");
+    return response->status == 401 || response->status == 403 || response->status == 404;
+}
+
+static void note_cause(struct reader *r, const char *scope)
+{
+    struct import_project *p = r->out;
+    size_t used = strlen(p->lacked);
+
+    if (!r->unreachable && import_is_refusal(&r->response)) {
+        (void)snprintf(p->lacked + used, sizeof p->lacked - used, "%s%s", used > 0 ? " and " : "",
+                       scope);
+    } else if (!r->unreachable && client_answer_is(&r->response, 503, "engine_unavailable")) {
+        p->cannot_query = true;
+    } else {
+        p->failed = true;
+    }
 }
 
 /* Returns the response, or an empty object. request.path is relative to the project's. */
-static struct slice fetch(struct reader *r, const char *topic, struct client_request request)
+static struct slice fetch(struct reader *r, const char *topic, const char *scope,
+                          struct client_request request)
 {
     char path[512];
 
@@ -51,7 +66,7 @@ static struct slice fetch(struct reader *r, const char *topic, struct client_req
         r->error.code = client_refusal(r->client, &r->response, &r->error);
     }
     if (topic != NULL) {
-        r->out->failed |= r->unreachable || !lacks_means(&r->response);
+        note_cause(r, scope);
         buf_printf(&r->topics, "%s%s", r->topics.len > 0 ? ", " : "", topic);
     }
     return SLICE("{}");
@@ -92,7 +107,8 @@ static void read_webhooks(struct reader *r)
 
     do {
         (void)snprintf(query, sizeof query, "limit=1000&after=%s", after);
-        page = fetch(r, "webhooks", (struct client_request){.path = "/pipelines", .query = query});
+        page = fetch(r, "webhooks", "project:manage",
+                     (struct client_request){.path = "/pipelines", .query = query});
         for (struct json_iter it = elements(page, "pipelines"); json_next_element(&it, &row);) {
             add_pipeline(r->out, row);
         }
@@ -110,7 +126,7 @@ static void read_first_live_event(struct reader *r, const char *source)
     jw_cstr(&body, "source", source);
     buf_put_cstr(&body, "}}");
     const struct client_request query = {.path = "/query", .post = true, .body = buf_slice(&body)};
-    struct json_iter it = elements(fetch(r, "live events", query), "data");
+    struct json_iter it = elements(fetch(r, "live events", "query:read", query), "data");
     if (json_next_element(&it, &row)) {
         (void)times_parse(json_raw_or_empty(row, "first"), &r->out->first_live_us);
         if (!times_parse(json_raw_or_empty(row, "last"), &r->out->last_live_us)) {
@@ -124,16 +140,22 @@ void import_project_read(struct client_target target, const char *path, const ch
                          bool only_warns, struct import_project *out)
 {
     struct reader r = {.path = path, .out = out};
+    int64_t created_us = 0;
 
     if (only_warns) {
         target.retry_s = 0;
         target.timeout_s = target.timeout_s < BRIEF_S ? target.timeout_s : BRIEF_S;
     }
     r.unreachable = client_open(&r.client, &target, &r.error) != 0;
-    (void)json_member_text(fetch(&r, NULL, (struct client_request){.path = ""}), SLICE("timezone"),
-                           out->timezone, sizeof out->timezone);
+    struct slice project = fetch(&r, NULL, NULL, (struct client_request){.path = ""});
+    (void)json_member_text(project, SLICE("timezone"), out->timezone, sizeof out->timezone);
+    bool has_creation = times_parse(json_raw_or_empty(project, "created_at"), &created_us);
     read_webhooks(&r);
     read_first_live_event(&r, source);
+    if (out->cannot_query && has_creation) {
+        out->first_live_us = created_us;
+        out->last_live_us = INT64_MAX;
+    }
     if (r.topics.len > 0) {
         (void)snprintf(out->unchecked, sizeof out->unchecked, "%.*s (%.300s)", (int)r.topics.len,
                        r.topics.ptr, r.error.text);

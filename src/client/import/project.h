@@ -17,7 +17,9 @@ struct import_project {
     char timezone[65];
     struct buf webhooks; /* of struct import_webhook */
     char unchecked[400]; /* which checks are left out, and why; or empty */
+    char lacked[64];     /* the scopes that were refused, or empty */
     bool failed;         /* the reason is not that the key or the server lacks the means */
+    bool cannot_query;   /* the server; first_live_us is then when the project was created */
 };
 
 /* `path` is the project's in the API. Events of `source` and of the default source do not count as
@@ -25,6 +27,8 @@ struct import_project {
  * zeroed. */
 void import_project_read(struct client_target target, const char *path, const char *source,
                          bool only_warns, struct import_project *out);
+/* Whether the key may not make that request. */
+bool import_is_refusal(const struct client_answer *response);
 void import_project_free(struct import_project *p);
 
 #endif

@@ -98,8 +98,8 @@ def test_archives_and_tables_are_named_instead_of_being_read_as_lines(shared, wo
 
 
 def test_it_needs_the_right_to_write_events_to_the_project(shared):
-    def send(key):
-        return tallyman("import", "--project", project.name, "--url", shared.server.url, SAMPLES[1],
+    def send(key, *flags):
+        return tallyman("import", "--project", project.name, "--url", shared.server.url, SAMPLES[1], *flags,
                         env={**os.environ, "TALLYMAN_TOKEN": key})
 
     project = shared.project()
@@ -107,8 +107,17 @@ def test_it_needs_the_right_to_write_events_to_the_project(shared):
                 shared.project().key("service", "w", ["events:write"])):
         refused = send(key)
         assert refused.returncode == 1 and "returned 40" in refused.stderr
-    assert send(project.key("service", "a", ["events:write"])).stdout == "2 imported, 0 duplicates, 0 invalid\n"
+    assert send(project.key("service", "a", ["events:write"]), "--yes").stdout == "2 imported, 0 duplicates, 0 invalid\n"
     assert send(project.key("service", "b", ["events:write"])).stdout == "0 imported, 2 duplicates, 0 invalid\n"
+
+
+def test_without_an_engine_only_events_from_before_the_project_pass(shared):
+    project = shared.project()
+    assert run(shared.server, project, "-", input=line())[0] == (1, 0, 0)
+    recent = {"type": "page", "userId": "u", "messageId": "m", "timestamp": rfc3339(time.time() + 1)}
+    totals, messages = run(shared.server, project, "-", input=json.dumps(recent), check=2)
+    assert totals == (0, 0, 0) and "may overlap live events" in messages and "pass --source with" in messages
+    assert run(shared.server, project, "-", "--yes", input=json.dumps(recent))[0] == (1, 0, 0)
 
 
 @pytest.mark.no_engine

@@ -260,10 +260,15 @@ def test_the_endpoints_dry_run_only_counts(client):
     assert len(client.view("events")) == 1 and client.profiles() == {}
 
 
-def test_a_check_that_is_not_allowed_is_named_and_one_that_fails_stores_nothing(client, workdir):
+def test_a_check_that_is_not_allowed_or_fails_stores_nothing(client, workdir):
     (workdir / "rows").write_text(line())
     env = {**os.environ, "TALLYMAN_TOKEN": client.key("events:write")}
-    result = tallyman("import", client.name, workdir / "rows", "--url", client.server.url, env=env)
-    assert result.returncode == 0 and "not checked: webhooks, live events" in result.stderr
+    command = "import", client.name, workdir / "rows", "--url", client.server.url
+    for flags in [], ["--dry-run"]:
+        result = tallyman(*command, *flags, env=env)
+        assert result.returncode == 2 and "also has project:manage and query:read" in result.stderr
+    assert tallyman(*command[:2], "-", *command[3:], input=line(), env=env).returncode == 2
+    assert tallyman(*command, "--yes", env=env).stdout.startswith("1 imported")
+    assert tallyman(*command, env=env).returncode == 0, "nothing is new"
     result = tallyman("import", client.name, workdir / "rows", "--url", f"http://127.0.0.1:{free_port()}", env=env)
     assert result.returncode == 1 and "nothing was stored, because this could not be checked" in result.stderr
