@@ -131,13 +131,10 @@ static int adopt(const struct config *c, struct err *e)
     return 0;
 }
 
-static int leave(const struct config *c, struct err *e)
+static int leave(const struct config *c, bool confirmed, struct err *e)
 {
-    struct cluster_left left;
-    int r = cluster_leave(c, &left, e);
-    if (r != 0) {
-        return r;
-    }
+    struct cluster_left left = {0};
+    int r = cluster_leave(c, confirmed, &left, e);
     if (left.unverified.code == ERR_CONFLICT) {
         output_error("cluster", "warning: %s", left.unverified.text);
     } else if (left.unverified.code != 0) {
@@ -146,19 +143,24 @@ static int leave(const struct config *c, struct err *e)
                      "data. It was not compared with PostgreSQL: %s",
                      left.unverified.text);
     }
+    if (r != 0) {
+        return r;
+    }
     output_printf("The directory is standalone, with %llu events in its history. Remove store, "
                   "store_password_file and instance from its settings. PostgreSQL is unchanged.\n",
                   (unsigned long long)left.events);
     return 0;
 }
 
-static bool check_action(const char *action, bool capture)
+static bool check_action(const char *action, bool capture, bool yes)
 {
     bool adopting = strcmp(action, "adopt") == 0, leaving = strcmp(action, "leave") == 0;
     if (!adopting && !leaving && strcmp(action, "snapshot") != 0) {
         output_error("cluster", "expected adopt, leave or snapshot, not \"%.60s\"", action);
     } else if (capture && !adopting) {
         output_error("cluster", "--capture belongs to adopt");
+    } else if (yes && !leaving) {
+        output_error("cluster", "--yes belongs to leave");
     } else {
         return true;
     }
@@ -169,7 +171,7 @@ int verb_cluster(int argc, char **argv)
 {
     const char *flags[CONFIG_KEY_COUNT] = {0};
     const char *file = NULL;
-    bool capture = false;
+    bool capture = false, yes = false;
     const struct arg_option options[] = {
         SETTING_OPTION(flags, CONFIG_DATA, "DIR"),
         SETTING_OPTION(flags, CONFIG_STORE, "URL"),
@@ -180,6 +182,7 @@ int verb_cluster(int argc, char **argv)
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_CLUSTER, "NAME"),
         OPTION_SWITCH("capture", &capture,
                       "with adopt: also replicate projects, keys and captured events"),
+        OPTION_SWITCH("yes", &yes, "with leave: go ahead although the directory may lack data"),
         OPTION_TEXT("config", &file, "FILE", "read these settings from the server's settings file"),
     };
     const struct arg_verb verb = {
@@ -187,8 +190,8 @@ int verb_cluster(int argc, char **argv)
         .operands = "adopt|leave|snapshot",
         .about = "adopt verifies the history and uploads it to PostgreSQL as a new instance;\n"
                  "with --capture, also projects and queued events. Run it again to resume.\n"
-                 "leave lets a node's directory run without --store again. Given --store and\n"
-                 "--instance, it warns if the directory is behind PostgreSQL.\n"
+                 "leave lets a node's directory run without --store again. It fails if a node\n"
+                 "may be active, or the directory is behind PostgreSQL or cannot be compared.\n"
                  "Stop the server before adopt or leave.\n"
                  "snapshot has a running node replace the queue's snapshot and prune its log.\n",
         ARG_OPTIONS(options),
@@ -202,7 +205,7 @@ int verb_cluster(int argc, char **argv)
         return code;
     }
     const char *action = args.operand[0];
-    if (!check_action(action, capture)) {
+    if (!check_action(action, capture, yes)) {
         return EXIT_USAGE;
     }
     if (file == NULL && flags[CONFIG_DATA] == NULL) {
@@ -211,7 +214,7 @@ int verb_cluster(int argc, char **argv)
     log_set_level(LOG_WARN);
     int r = config_load(&c, flags, file, &e);
     if (r == 0) {
-        r = strcmp(action, "leave") == 0      ? leave(&c, &e)
+        r = strcmp(action, "leave") == 0      ? leave(&c, yes, &e)
             : strcmp(action, "snapshot") == 0 ? snapshot(&c, &e)
             : capture                         ? adopt_with_capture(&c, &e)
                                               : adopt(&c, &e);

@@ -178,7 +178,7 @@ static int compare_with_store(const struct config *c, uint64_t events, struct er
     return r;
 }
 
-int cluster_leave(const struct config *c, struct cluster_left *out, struct err *e)
+int cluster_leave(const struct config *c, bool confirmed, struct cluster_left *out, struct err *e)
 {
     struct journal *journal = NULL;
 
@@ -192,8 +192,13 @@ int cluster_leave(const struct config *c, struct cluster_left *out, struct err *
     r = r != 0 ? r : serve_open_journal(c, false, &journal, e);
     if (r == 0) {
         *out = (struct cluster_left){.events = journal_position(journal).events};
-        (void)compare_with_store(c, out->events, &out->unverified);
-        r = replica_end(c->data, e);
+        bool is_current = compare_with_store(c, out->events, &out->unverified) == 0;
+        r = is_current || confirmed
+                ? replica_end(c->data, e)
+                : err_set(e, ERR_REFUSED,
+                          "nothing was changed. Stop all nodes, and run this with --store and "
+                          "--instance on the one that was active last; or add --yes to leave with "
+                          "only this directory's data");
     }
     r = r != 0 ? r : membership_leave(c->data, e);
     return close_journal(journal, r, e);

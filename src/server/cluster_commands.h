@@ -17,7 +17,9 @@ struct cluster_left {
 /* Both need the server to be stopped, and report the number of events in the history. */
 int cluster_adopt(const struct config *c, bool capture, struct cluster_adopted *out,
                   struct err *e) MUST_CHECK;
-int cluster_leave(const struct config *c, struct cluster_left *out, struct err *e) MUST_CHECK;
+/* Unless `confirmed`, this fails and changes nothing where it would set out->unverified. */
+int cluster_leave(const struct config *c, bool confirmed, struct cluster_left *out,
+                  struct err *e) MUST_CHECK;
 /* Needs a running node. Reports the number of entries that the new snapshot contains. */
 int cluster_snapshot(const struct config *c, uint64_t *entries, struct err *e) MUST_CHECK;
 

@@ -84,7 +84,7 @@ def test_checkpoints_survive_a_takeover_and_leaving_changes_the_origin(instance,
     for old in saved:
         assert Auditor(b, workdir).since(old).stderr == ""
     instance.check()
-    b.cli("cluster", "leave", check=0)
+    b.cli("cluster", "leave", "--yes", check=0)
     assert "the origin changed" in Auditor(make_server(*SMALL, name="b"), workdir).since(saved[-1]).stderr
 
 
@@ -460,7 +460,7 @@ def test_adoption_resumes_and_a_backup_joins_inside_an_entry(instance, proxy, ma
     assert "cluster leave" in tallyman("serve", "--listen", "", "--data", str(workdir / "d")).stderr
     instance.node("d")
     instance.check()
-    assert "18 events" in server.cli("cluster", "leave", check=0).stdout
+    assert "18 events" in server.cli("cluster", "leave", "--yes", check=0).stdout
     assert server.start().append(batch("alone")).status == 200
     assert server.stop() == 0
     instance.node("a", wait=False).fails_with("differs from instance")
@@ -572,7 +572,7 @@ def test_promoting_a_lagging_replica_halts_the_instance(instance, postgres):
     postgres.promote(lagging)
     a.fails_with("is halted")
     instance.node("b", wait=False).fails_with("is halted")
-    a.cli("cluster", "leave", check=0)
+    a.cli("cluster", "leave", "--yes", check=0)
     instance.name += "-2"
     instance.first()
     instance.node("b")

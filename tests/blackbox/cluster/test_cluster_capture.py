@@ -311,7 +311,7 @@ def test_promoting_a_lagging_replica_halts_the_instance(instance, postgres):
     a.fails_with("is halted")
     instance.node("b", wait=False).fails_with("is halted")
     instance.node("a", wait=False).fails_with("is halted")
-    a.cli("cluster", "leave", check=0)
+    a.cli("cluster", "leave", "--yes", check=0)
     shutil.rmtree(instance.workdir / "b")
     instance.name += "-2"
     instance.first()

@@ -322,7 +322,7 @@ def test_either_node_can_be_backed_up(instance, workdir, minio):
         restored, _ = remote.restore()
     assert tallyman("restore", str(folder / "local"), "--data", str(workdir / "c")).returncode == 0
     instance.compare(a, instance.node("c"))
-    assert tallyman("cluster", "leave", "--data", str(restored)).returncode == 0
+    assert tallyman("cluster", "leave", "--yes", "--data", str(restored)).returncode == 0
     with contextlib.closing(sqlite3.connect(restored / "tallyman.sqlite")) as db:
         assert [row[0].hex() for row in db.execute("SELECT uuid FROM events")] == [queued.replace("-", "")]
 

@@ -10,10 +10,22 @@ pytestmark = pytest.mark.integration
 postgres, proxy, instance = cluster_kit.postgres, cluster_kit.proxy, capture_cluster.instance
 
 
-def test_a_stale_directory_leaves_with_a_warning(instance, workdir):
+def test_a_stale_directory_leaves_only_when_confirmed(instance, workdir):
     def warning(result):
         assert result.returncode == 0 and "standalone" in result.stdout
         return result.stderr
+
+    def doubt(name, command=instance.command, **options):
+        before = (workdir / name / "instance").read_bytes()
+        refused = command("leave", name=name, **options)
+        assert refused.returncode == 1 and "--yes" in refused.stderr and refused.stdout == ""
+        assert (workdir / name / "instance").read_bytes() == before
+        cause = warning(command("leave", "--yes", name=name, **options))
+        assert cause.split(":")[:3] == refused.stderr.splitlines(keepends=True)[0].split(":")[:3]
+        return cause
+
+    def without_store(*args, name):
+        return tallyman("cluster", *args, "--data", str(workdir / name))
 
     a, b = instance.first(), instance.node("b")
     client = instance.client()
@@ -22,19 +34,19 @@ def test_a_stale_directory_leaves_with_a_warning(instance, workdir):
     for name in "queue", "history", "unreachable", "unset":
         shutil.copytree(b.data, workdir / name)
     instance.capture(client)
-    assert "queue entries" in warning(instance.command("leave", name="queue"))
+    assert "queue entries" in doubt("queue")
     instance.append()
     a.cli("backup", str(workdir / "backup"), check=0)
     assert a.stop() == 0
-    assert "0 of the instance's 2 history events" in warning(instance.command("leave", name="history"))
+    assert "0 of the instance's 2 history events" in doubt("history")
     assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "restored")).returncode == 0
-    assert "restored from a backup" in warning(instance.command("leave", name="restored"))
-    assert "not compared" in warning(instance.command("leave", name="unreachable", via=[free_port()]))
-    assert "--store and --instance" in warning(tallyman("cluster", "leave", "--data", str(workdir / "unset")))
+    assert "restored from a backup" in doubt("restored")
+    assert "not compared" in doubt("unreachable", via=[free_port()])
+    assert "--store and --instance" in doubt("unset", without_store)
     shutil.copytree(a.data, workdir / "current")
     # A real owner might log an entry first, and the directory would then be behind.
     instance.postgres.sql(f"UPDATE tm_head SET owner = 'another node' WHERE instance = '{instance.name}'")
-    assert "a node is still active" in warning(instance.command("leave", name="current"))
+    assert "a node is still active" in doubt("current")
     instance.vacate()
 
     assert warning(instance.command("leave")) == ""

@@ -261,7 +261,7 @@ def test_restored_backups_join_and_a_node_leaves(instance, make_server, workdir)
         assert LOADING in joined.log and not (joined.data / "paused").exists()
     instance.check_events(client)
 
-    b.cli("cluster", "leave", check=0)
+    b.cli("cluster", "leave", "--yes", check=0)
     assert "node_state" not in tables_of(b.data) and verify(b.data)["ok"]
     client.server = make_server("--clickhouse-url", instance.clickhouse.url, name="b")
     added = client.capture()
@@ -278,7 +278,7 @@ def test_a_node_that_leaves_before_its_first_entry_repeats_no_event_id(instance,
     instance.node("b")
     instance.capture(client)
     used = dict(tables_of(instance.active().data)["meta"])[b"next_event_id"]
-    single.cli("cluster", "leave", check=0)
+    single.cli("cluster", "leave", "--yes", check=0)
     assert dict(tables_of(single.data)["meta"])[b"next_event_id"] > used
 
 
