@@ -258,6 +258,11 @@ static void explain_delete(struct command *c, bool confirmed)
             explain_line(body, "deletes its events and persons from ClickHouse at",
                          (const char *[3]){"clickhouse_url", "clickhouse_database"}, "");
         }
+        if (api_text(body, "keeps_files").len > 0) {
+            output_error("project",
+                         "leaves its accepted files at their destination, and their local copies "
+                         "until their retention ends or `tallyman artifact delete` removes them");
+        }
         if (json_member(body, SLICE("exports"), &list) && !command_has(c, "abandon_exports")) {
             for (struct json_iter it = json_iter_array(list); json_next_element(&it, &item);) {
                 bool waits = slice_eq(api_text(item, "needs_review"), SLICE("true")) &&
@@ -344,7 +349,9 @@ const struct command_style project_styles[] = {
              "An empty value restores the default.\n"},
     {"delete-project", .options = delete_options, .run = run_delete, .explain = explain_delete,
      .help = "The project is hidden at once, and the server deletes its data in the background.\n"
-             "Exit code 0 means that the data is gone.\n"},
+             "Exit code 0 means that its events, persons and keys are gone. Accepted files stay\n"
+             "at their destination, and here until their retention ends or `tallyman artifact\n"
+             "delete` removes them. Only administrators still see their names.\n"},
     {"list-projects", .print = list_table, .ignores_other_options = true},
     {"get-project", .print = show_one, .ignores_other_options = true},
     {0}};

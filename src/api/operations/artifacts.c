@@ -160,6 +160,16 @@ static int read_all(struct look *l, struct delivery_look *views)
     return r == 0 && l->given_up ? read_deletion(l) : r;
 }
 
+/* The names at the destination are made from the file's, and errors may quote them. */
+static void hide_names(struct look *l)
+{
+    struct delivery_view *d = &l->delivery;
+
+    l->info.filename[0] = l->info.adopted[0] = '\0';
+    d->filename[0] = d->identifier[0] = d->error[0] = d->way_out[0] = d->purge_error[0] = '\0';
+    d->file_count = 0;
+}
+
 /* ---- telling ---- */
 
 static void put_text_or_null(struct buf *b, const char *name, const char *text)
@@ -363,7 +373,7 @@ static int read_ledger(struct call *call, const char *only_project, struct ledge
         return r;
     }
     r = ledger_check_owner(ledger, &l->entry, only_project, e);
-    r = r != 0 ? r : ledger_put_archived(ledger, l->id, &l->entry, call->details, e);
+    r = r != 0 ? r : ledger_put_archived(ledger, l->id, &l->entry, l->admin, call->details, e);
     return r != 0 ? r : err_set(e, ERR_GONE, LEDGER_GONE_MESSAGE);
 }
 
@@ -391,6 +401,10 @@ static int describe(struct call *call, struct slice id, const char *only_project
     }
     if (r == 0 && only_project != NULL && l->accepted) {
         r = deleted_project_check_file(call->m->data, project, l->receipt.accepted_at, &l->e);
+    }
+    if (r == 0 && l->accepted && !l->admin &&
+        deleted_project_hides_file(call->m->data, project, l->receipt.accepted_at)) {
+        hide_names(l);
     }
     if (r == 0) {
         put_artifact(call->out, l);

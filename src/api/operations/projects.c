@@ -320,6 +320,11 @@ static int show_project(struct call *call, struct err *e)
 
 /* ---- deletion ---- */
 
+static bool has_files(const struct call *call, const struct project *p)
+{
+    return p != NULL && p->artifacts.sink.len > 0 && call->m->uploads != NULL;
+}
+
 static int find_project_to_delete(struct call *call, struct err *e)
 {
     struct project_deletion *d = call->state;
@@ -331,7 +336,7 @@ static int find_project_to_delete(struct call *call, struct err *e)
         control_project(store_control(call->m->store), call_input(call, "id")->text);
     if (p != NULL) {
         d->project = p->id;
-        d->has_files = p->artifacts.sink.len > 0 && call->m->uploads != NULL;
+        d->has_files = has_files(call, p);
     }
     return 0;
 }
@@ -461,6 +466,10 @@ static int preview_deletion(struct call *call, struct err *e)
         jw_cstr(call->out, "clickhouse_database",
                 target->database != NULL ? target->database : EVENTS_DATABASE);
     }
+    if (has_files(call,
+                  control_project(store_control(call->m->store), call_input(call, "id")->text))) {
+        jw_bool(call->out, "keeps_files", true);
+    }
     jw_array(call->out, "exports");
     r = exports_each_of_project(db, project, put_export, call->out, e);
     jw_end_array(call->out);
@@ -487,6 +496,8 @@ static const struct field export_fields[] = {
 static const struct field preview_output[] = {
     FIELD(TEXT, "clickhouse_url", "The external ClickHouse or shards, if any", .optional = true),
     FIELD(TEXT, "clickhouse_database", "Its database", .optional = true),
+    FIELD(BOOL, "keeps_files", "Present if it takes files; accepted ones are not deleted",
+          .optional = true),
     FIELD(OBJECTS, "exports", "Current and deleted exports", .members = export_fields),
     FIELD(BOOL, "restored", "Present if it came from a backup, which lacks any later exports",
           .optional = true),

@@ -21,6 +21,7 @@
 #include "base/log.h"
 #include "base/note.h"
 #include "files/ingest/internal.h"
+#include "files/package/deleted_project.h"
 #include "files/package/given_up.h"
 #include "os/os.h"
 #include "json/read.h"
@@ -77,6 +78,14 @@ static void ask_open(struct op *op)
     registry_leave(&op->a->registry, &op->holder);
 }
 
+static void hide_deleted_metadata(struct op *op, int64_t accepted_at)
+{
+    if (op->head && op->has_info &&
+        deleted_project_hides_file(op->a->options.data, op->info.project, accepted_at)) {
+        op->info.metadata[0] = '\0';
+    }
+}
+
 /* HEAD, and the receipt, or what would say that there is none, cannot be read. A receipt that is
  * there and damaged is an acceptance all the same. */
 static void ask_blind(struct op *op, int code)
@@ -86,6 +95,7 @@ static void ask_blind(struct op *op, int code)
         return;
     }
     op->has_info = true;
+    hide_deleted_metadata(op, op->info.created_ms / 1000);
     bool accepted =
         code == ERR_CORRUPT && op->info.size != UPLOAD_SIZE_DEFERRED && !op->info.withhold_receipt;
     tell_less(op, accepted ? op->info.size : saved_offset(op));
@@ -95,7 +105,9 @@ static void ask_blind(struct op *op, int code)
 static bool is_partial(struct op *op)
 {
     int r = find_upload(op);
-    if (r != FOUND_ACCEPTED && r != ERR_UPLOAD_NOT_FOUND && r != ERR_GONE && op->head) {
+    if (r == FOUND_ACCEPTED) {
+        hide_deleted_metadata(op, op->out.receipt.accepted_at);
+    } else if (r != ERR_UPLOAD_NOT_FOUND && r != ERR_GONE && op->head) {
         ask_blind(op, r);
     }
     return r == 0;

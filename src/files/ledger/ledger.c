@@ -10,6 +10,7 @@
 #include "os/os.h"
 #include "store/pipelines/pipelines.h"
 #include "store/verify/verify_internal.h"
+#include "json/field.h"
 #include "json/read.h"
 #include "json/writer.h"
 
@@ -251,8 +252,39 @@ void ledger_put_public(struct buf *out, const char *name, struct slice object)
 struct look_up {
     const char *data, *object_id;
     const struct ledger_entry *entry;
+    bool admin;
     struct buf *out;
 };
+
+static bool hides_names(const struct look_up *look, struct slice record)
+{
+    char project[UPLOAD_PROJECT_MAX + 1] = "";
+    struct slice receipt;
+    uint64_t accepted_at = 0;
+
+    (void)json_member_text(record, SLICE("project"), project, sizeof project);
+    if (json_member(record, SLICE("receipt"), &receipt)) {
+        (void)json_field_u64(receipt, "accepted_at", &accepted_at);
+    }
+    return !look->admin && deleted_project_hides_file(look->data, project, (int64_t)accepted_at);
+}
+
+static void put_without_names(struct buf *out, struct slice record)
+{
+    static const char *const kept[] = {"type",    "object_id", "package_id", "project",
+                                       "receipt", "purged_at", "released_at"};
+    struct slice value;
+
+    jw_object(out, "record");
+    for (size_t i = 0; i < sizeof kept / sizeof *kept; i++) {
+        if (json_member(record, slice_cstr(kept[i]), &value)) {
+            jw_raw(out, kept[i], value);
+        }
+    }
+    jw_cstr(out, "filename", NULL);
+    jw_cstr(out, "delivery", NULL);
+    jw_end_object(out);
+}
 
 static int put_record(void *ctx, const struct ledger_record *record, struct err *e)
 {
@@ -262,7 +294,11 @@ static int put_record(void *ctx, const struct ledger_record *record, struct err 
     if (strcmp(record->object_id, look->object_id) != 0) {
         return 0;
     }
-    ledger_put_public(look->out, "record", record->json);
+    if (hides_names(look, record->json)) {
+        put_without_names(look->out, record->json);
+    } else {
+        ledger_put_public(look->out, "record", record->json);
+    }
     return 1;
 }
 
@@ -301,9 +337,9 @@ static int put_from_part(void *ctx, struct sqlite3_stmt *row, struct err *e)
 }
 
 int ledger_put_archived(struct ledger *l, const char *object_id, const struct ledger_entry *entry,
-                        struct buf *out, struct err *e)
+                        bool admin, struct buf *out, struct err *e)
 {
-    struct look_up look = {l->data, object_id, entry, out};
+    struct look_up look = {l->data, object_id, entry, admin, out};
     int r = sql_each(l->db, "SELECT name, proof FROM parts WHERE id = ?1",
                      SQL_ARGS(SQL_INT(entry->part)), put_from_part, &look, e);
 
@@ -318,7 +354,7 @@ int ledger_look_up(const char *data, const char *object_id, struct buf *out, str
 
     r = r != 0 ? r : ledger_find(&l, object_id, &entry, e);
     if (r == 0 && entry.state == LEDGER_ARCHIVED) {
-        r = out != NULL ? ledger_put_archived(&l, object_id, &entry, out, e) : 0;
+        r = out != NULL ? ledger_put_archived(&l, object_id, &entry, false, out, e) : 0;
         r = r != 0 ? r : err_set(e, ERR_GONE, LEDGER_GONE_MESSAGE);
     }
     ledger_close(&l);

@@ -54,9 +54,10 @@ int ledger_is_archived(struct ledger *l, const char *object_id, struct err *e) M
 /* ERR_NOT_FOUND unless the entry belongs to the current project of that name. NULL allows any. */
 int ledger_check_owner(struct ledger *l, const struct ledger_entry *entry, const char *project,
                        struct err *e) MUST_CHECK;
-/* Appends the members "record" and "archive" of an archived file. */
+/* Appends the members "record" and "archive" of an archived file. If its project was deleted, only
+ * an `admin` gets its names. */
 int ledger_put_archived(struct ledger *l, const char *object_id, const struct ledger_entry *entry,
-                        struct buf *out, struct err *e) MUST_CHECK;
+                        bool admin, struct buf *out, struct err *e) MUST_CHECK;
 /* Opens the ledger for one look-up. ERR_GONE if the file is archived, with those members in *out
  * unless it is NULL; 0 if it is not. */
 int ledger_look_up(const char *data, const char *object_id, struct buf *out,

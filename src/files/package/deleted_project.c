@@ -63,6 +63,11 @@ int deleted_project_check_file(const char *data, const char *name, int64_t accep
     return r;
 }
 
+bool deleted_project_hides_file(const char *data, const char *name, int64_t accepted_at)
+{
+    return deleted_project_check_file(data, name, accepted_at, &(struct err){0}) != 0;
+}
+
 int deleted_project_commit(const char *data, const char *name, int64_t cutoff, struct err *e)
 {
     char folder[PATH_BYTES], temporary[PATH_BYTES], path[PATH_BYTES], text[CUTOFF_BYTES];

@@ -19,6 +19,9 @@ int deleted_project_cutoff(const char *data, const char *name, int64_t *cutoff,
 /* ERR_NOT_FOUND if a file accepted at that time belongs to a deleted project. */
 int deleted_project_check_file(const char *data, const char *name, int64_t accepted_at,
                                struct err *e) MUST_CHECK;
+/* True if such a file's name and metadata are only for administrators: its project was deleted, or
+ * the cutoff cannot be read. */
+bool deleted_project_hides_file(const char *data, const char *name, int64_t accepted_at);
 /* ERR_CONFLICT unless all accepted files of the project are verified at their destination.
  * Otherwise *cutoff covers them all. Reads the whole uploads folder. */
 int deleted_project_check_delivered(const char *data, struct uploads *uploads, const char *name,

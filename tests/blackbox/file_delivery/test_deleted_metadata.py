@@ -150,3 +150,33 @@ def test_a_deletion_that_an_earlier_release_left_stuck_finishes_and_spares_a_new
     assert "purge_after" in local[old] and "purge_after" not in local[new]
     assert holders(server.data / "uploads", b"lost@example.org") == []
     projects.cli("verify")
+
+
+@pytest.mark.default_access
+def test_a_deleted_projects_names_and_metadata_are_not_served(make_server, workdir):
+    projects = Projects(make_server, workdir)
+    server, name = projects.server, base64.b64encode(b"ann.pdf").decode()
+
+    def deliver():
+        projects.create("films")
+        id = server.request("POST", "/files/?project=films", b"x", {
+            **TUS, **BODY, "Upload-Length": "1", "Upload-Metadata": f"filename {name},user YW5u"
+        }).headers["location"][-32:]
+        projects.cli("artifact", id, "--wait", HANG_SECONDS)
+        return id
+
+    def served(id):
+        head, state = server.request("HEAD", f"/files/{id}", None, TUS), server.get(f"/api/v1/artifacts/{id}")
+        assert head.status == 200 and state.json["delivery"]["state"] == "verified"
+        return "upload-metadata" in head.headers, b"ann.pdf" in state.body
+
+    old = deliver()
+    assert served(old) == (True, True)
+    deleted = server.cli("project", "delete", "films", "--yes", "--wait", str(HANG_SECONDS), check=0)
+    assert "leaves its accepted files" in deleted.stderr and served(old) == (False, False)
+    assert server.get(f"/api/v1/receipts/{old}").status == 200 and "ann.pdf" in projects.cli("artifact", old)
+    namesake = deliver()
+    assert (served(old), served(namesake)) == ((False, False), (True, True))
+    assert (server.data / "uploads" / old).exists() and old in projects.cli("deliveries", "--json")
+    (server.data / f"receipts/{old}.json").write_text("damaged")
+    assert "upload-metadata" not in server.request("HEAD", f"/files/{old}", None, TUS).headers

@@ -173,12 +173,16 @@ def test_a_new_project_of_the_same_id_starts_its_own_ledger(world):
     files.release(old)
     files.archived(old)
     wait_for(lambda: files.request("DELETE", f"/api/v1/projects/{files.name}").status == 204)
+    for path in "receipts", "artifacts":
+        record = world.server.get(f"/api/v1/{path}/{old.id}").json["record"]
+        assert (record["filename"], record["delivery"], record["receipt"]) == (None, None, json.loads(old.receipt))
     world.cli("project", "create", files.name, "--no-require-key", "--directory", files.place, "--retention", "1s",
               *ARCHIVE)
     key = files.key("artifacts:release", "deliveries:read")
     assert files.ledger()["parts"] == 0 and files.query(old, key)["error"] == "not_found"
     assert files.release(old, unreleased, new := files.verified(), key=key) == ["unknown", "unknown", "released"]
     assert all(files.archived(file)["archive"]["part"].endswith("-0001.jsonl.zst") for file in (new, old))
+    assert world.server.get(f"/api/v1/receipts/{new.id}").json["record"]["delivery"]
 
 
 @pytest.mark.integration

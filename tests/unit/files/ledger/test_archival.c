@@ -175,7 +175,7 @@ static void check(bool finished)
         OK(ledger_find(&l, id, &entry, &e));
         assert_true(has_proof ? has_receipt : entry.state == LEDGER_ARCHIVED);
         if (entry.state == LEDGER_ARCHIVED) {
-            OK(ledger_put_archived(&l, id, &entry, &gone, &e));
+            OK(ledger_put_archived(&l, id, &entry, false, &gone, &e));
             buf_put_char(&gone, '\0');
             assert_non_null(strstr(gone.ptr, receipts[n]));
             assert_true(outside.delivered[0] != '\0' &&
