@@ -327,8 +327,12 @@ static bool has_new_loss(struct backup *b)
 
 /* The last intact backup may have the only good copy of a damaged file. A bucket retains it too, as
  * its latest verified one. */
-static int check_files(struct backup *b, struct err *e)
+static int check_files(struct backup *b, uint64_t marked, struct err *e)
 {
+    if (b->options.replace && (b->history_cut || b->about.events < marked)) {
+        backup_add_violation(&b->violations,
+                             "the history is cut: this backup holds only the events before that");
+    }
     int r = backup_prove_files(b->tree, b->options.quick, &b->violations, e);
     b->about.file_violations = b->violations.count;
     if (b->violations.count > 0) {
@@ -395,12 +399,8 @@ int backup_run(struct backup *b, const char *data, const char *dir,
         r = backup_prove(b->tree, &b->about, &b->last, &history_continues, &lost, e);
         r = backup_add_remedy(r, &lost, e);
     }
-    if (r == 0 && b->options.replace && (b->history_cut || b->about.events < marked)) {
-        backup_add_violation(&b->violations,
-                             "the history is cut: this backup holds only the events before that");
-    }
     if (r == 0) {
-        r = check_files(b, e);
+        r = check_files(b, marked, e);
     }
     if (r == 0) {
         r = backup_check_engine(b, e);

@@ -107,7 +107,8 @@ def test_it_needs_the_right_to_write_events_to_the_project(shared):
                 shared.project().key("service", "w", ["events:write"])):
         refused = send(key)
         assert refused.returncode == 1 and "returned 40" in refused.stderr
-    assert send(project.key("service", "a", ["events:write"]), "--yes").stdout == "2 imported, 0 duplicates, 0 invalid\n"
+    writer = project.key("service", "a", ["events:write"])
+    assert send(writer, "--yes").stdout == "2 imported, 0 duplicates, 0 invalid\n"
     assert send(project.key("service", "b", ["events:write"])).stdout == "0 imported, 2 duplicates, 0 invalid\n"
 
 
