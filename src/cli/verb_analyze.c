@@ -10,7 +10,7 @@
 static bool is_unused(const struct field *column, struct slice rows)
 {
     struct json_iter it = json_iter_array(rows);
-    bool unused = column->nullable || column->type == FIELD_TEXTS;
+    bool unused = column->nullable || column->optional || column->type == FIELD_TEXTS;
 
     for (struct slice row, value; unused && json_next_element(&it, &row);) {
         unused = !json_member(row, slice_cstr(column->name), &value) ||

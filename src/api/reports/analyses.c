@@ -413,6 +413,7 @@ static int write_trend(struct writer *w, struct err *e)
 {
     const struct input *sum = call_input(w->call, "sum");
     bool several = call_input(w->call, "events")->given;
+    bool may_be_cut = call_input(w->call, "interval")->number >= INTERVAL_WEEK;
     int r = 0;
     bool many = w->profile_value.len != 0 || (analysis_has_event_breakdown(w->call) && !several) ||
                 (call_input(w->call, "breakdown")->given && w->source != SOURCE_PARTS);
@@ -443,6 +444,7 @@ static int write_trend(struct writer *w, struct err *e)
          .sql = dates_values(w) ? ", min(occurrence) AS earliest, max(occurrence) AS latest" : ""},
         {"ends of a value", .sql = dates_values(w) ? "[min(earliest), max(latest)]" : "['']"},
         {"and occurrences", .sql = dates_values(w) ? "{{occurrence columns}}" : ""},
+        {"and partial days", .sql = may_be_cut ? "{{partial days of a point}}" : ""},
         {"counts", .sql = many ? "{{counts of the top values}}" : "{{counts of all values}}"});
     return r != 0 ? r : write_statement(w, more, e);
 }
@@ -485,7 +487,6 @@ static int write_funnel(struct writer *w, struct err *e)
         {"values by start", .sql = by_value ? "groupArrayIf((tick, value), s = 0)" : "[]"},
         {"value of the attempt", .sql = over_time ? "start_of(slot, first_day)" : value},
         {"cohort", .sql = over_time ? "{{cohorts in reach}}" : "toUInt32(0)"},
-        {"partial days", .sql = over_time ? "{{days of a cut interval}}" : "NULL"},
         {"cut", .sql = over_time ? "" : "ORDER BY {{largest first}}\n  LIMIT wanted"},
         {"order", .sql = over_time ? "item" : "{{largest first}}"}, {"report", .sql = "{{funnel}}"},
         {"its persons", .sql = "{{persons of a funnel}}"}, {"condition names", .sql = "steps"},

@@ -182,7 +182,7 @@ SELECT label(item) AS value, if(k = 0, NULL, start_of(k - 1, first_day)) AS star
   if({{adds up}}, round(added * share, 6), NULL) AS sum_value, round(added / nullIf(numbers, 0), 6) AS mean_value,
   value_count, not_numbers * share AS not_number_count,
   if(numbers > 0, round(pair[1], 6), NULL) AS median, if(numbers > 0, round(pair[2], 6), NULL) AS p75,
-  if(k = 1, total_row, []) AS totals, if(k = 1, rest_row, []) AS rest_figures{{and occurrences}}
+  if(k = 1, total_row, []) AS totals, if(k = 1, rest_row, []) AS rest_figures{{and occurrences}}{{and partial days}}
 FROM (
   WITH all_figures - sumForEach(figures) OVER () AS rest
   SELECT item, value_count, not_numbers, total, figures, total_percentiles, ends,
@@ -194,6 +194,11 @@ FROM (
 ARRAY JOIN range(size) AS k, ns AS n, us AS u, added_each AS added, numbers_each AS numbers, pairs AS pair
 WHERE k > 0 OR wanted * size <= 100000
 ORDER BY {{ranking}}, item, k
+
+-- Only for weeks and months, because a trend by the hour has no bytes to spare.
+-- name: partial days of a point
+,
+  partial_days_of(ifNull(start, ''), first_day, last_day) AS partial_days
 
 -- Events, persons, sum, mean, median and p75.
 -- name: figures of the total
@@ -332,15 +337,10 @@ SELECT label(item) AS value, step, step_names[step] AS name, counts[step] * shar
   if(step = 1, 0, counts[step - 1] - counts[step]) * share AS dropped,
   if(step > 1 AND counts[step] > 0, round(medians[step - 1] / 1000000, 3), NULL) AS median_seconds,
   dropped_by_step[step] AS dropped_ids, open_counts[step] * share AS open_count,
-  {{partial days}} AS partial_days, value_count
+  partial_days_of(item, first_day, last_day) AS partial_days, value_count
 FROM chosen
 ARRAY JOIN arrayEnumerate(counts) AS step
 ORDER BY {{order}}, step
-
--- NULL if the period covers the whole interval that starts on the day `item`.
--- name: days of a cut interval
-nullIf(least(toDate(start_of(1, toDate(item))) AS next_start, last_day + 1) - greatest(toDate(item), first_day),
-    next_start - toDate(item))
 
 -- name: largest first
 counts[1] DESC, item
@@ -380,7 +380,7 @@ ranked AS (
 SELECT label(item) AS value, start_of(cohort, first_day) AS start, members * share AS person_count,
   arrayMap(n -> n * share, arraySlice(filled(counts, interval_of(until - 1, first_day) + 1), cohort + 1)) AS returned,
   greatest(interval_of(least(greatest(now(), since), until), first_day) - cohort, 0) AS ended,
-  value_count
+  partial_days_of(start, first_day, last_day) AS partial_days, value_count
 FROM ranked
 WHERE place <= wanted
 ORDER BY place, cohort

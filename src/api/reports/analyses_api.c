@@ -94,7 +94,7 @@ static const struct field rest[] = {
     FIELD(NUMBER, "sum", "As in totals", .nullable = true),
     FIELD(NUMBER, "mean", "As in totals", .nullable = true),
     {0}};
-static const struct field point[] = {VALUE_FIELD, START_FIELD, COUNT_FIELDS, {0}};
+static const struct field point[] = {VALUE_FIELD, START_FIELD, COUNT_FIELDS, PARTIAL_DAYS_FIELD, {0}};
 static const struct field total[] = {
     VALUE_FIELD, COUNT_FIELDS,
     FIELD(TIME, "first_seen", "With the breakdown $error, the time of the first counted event",
@@ -122,7 +122,7 @@ static const struct field cohort[] = {
     FIELD(INT, "persons", "The persons who first sent the event in this interval"),
     FIELD(INTS, "returned", "How many of them sent return_event 0, 1, 2... intervals later"),
     FIELD(INT, "ended", "How many of those intervals are over, and not cut off by the period"),
-    {0}};
+    PARTIAL_DAYS_FIELD, {0}};
 
 #define ANALYSIS(name, query)                                                                      \
     .id = "get-" name, .method = HTTP_POST, .path = PROJECT_PATH "/" name, .status = 200,          \

@@ -183,12 +183,14 @@ static void put_period(struct call *call, int64_t days, bool is_month, int64_t u
     } else {
         (void)snprintf(first, sizeof first, "last_day - %lld", (long long)days - 1);
     }
-    const struct sql_scope scope = {analysis_sql,
-                                    SQL_VALUES({"first day", .sql = first},
-                                               {"last day", .sql = last}, {"limit", .sql = limit},
-                                               {"interval number", .sql = intervals[unit].number},
-                                               {"interval start", .sql = intervals[unit].start}),
-                                    NULL};
+    const struct sql_scope scope = {
+        analysis_sql,
+        SQL_VALUES(
+            {"first day", .sql = first}, {"last day", .sql = last}, {"limit", .sql = limit},
+            {"interval number", .sql = intervals[unit].number},
+            {"interval start", .sql = intervals[unit].start},
+            {"partial days", .sql = unit >= INTERVAL_WEEK ? "{{days of a cut interval}}" : "NULL"}),
+        NULL};
     sql_expand(&call->scratch, "{{period}}", &scope);
     buf_put_char(&call->scratch, '\n');
 }
@@ -365,8 +367,12 @@ const struct field *analysis_put_columns(struct buf *out, const struct field *me
     for (; *columns != NULL; columns++, member++) {
         struct slice value;
 
-        jw_raw(out, member->name,
-               json_member(row, slice_cstr(*columns), &value) ? value : SLICE("null"));
+        if (!json_member(row, slice_cstr(*columns), &value)) {
+            value = SLICE("null");
+        }
+        if (!member->optional || json_type_of(value) != JSON_NULL) {
+            jw_raw(out, member->name, value);
+        }
     }
     return member;
 }

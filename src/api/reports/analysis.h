@@ -30,6 +30,9 @@ extern const char *const analysis_intervals[], *const analysis_ranges[];
 #define INTERVAL_FIELD                                                                             \
     FIELD(TEXT, "interval", "The unit of time; weeks start on Monday",                             \
           .choices = analysis_intervals, .fallback = "day")
+#define PARTIAL_DAYS_FIELD                                                                         \
+    FIELD(INT, "partial_days", "Only if the period cuts this week or month: the days that it "     \
+          "covers", .optional = true)
 #define TOP_FIELD(help) FIELD(INT, "limit", help, .min = 1, .max = 100, .fallback = "10")
 #define EXACT_FIELD                                                                                \
     FIELD(BOOL, "exact", "Never estimate from a sample; a large report may then time out",         \
@@ -82,7 +85,8 @@ int analysis_run(struct call *call, struct err *e) MUST_CHECK;
 struct json_iter analysis_rows(const struct call *call);
 void analysis_put_delivery(struct call *call);
 #define COLUMNS(...) ((const char *const[]){__VA_ARGS__, NULL})
-/* Writes a row's columns under the names of the first members, and returns the next member. */
+/* Writes a row's columns under the names of the first members, and returns the next member. An
+ * optional member is left out if it is null. */
 const struct field *analysis_put_columns(struct buf *out, const struct field *member,
                                          struct slice row, const char *const *columns);
 /* Appends STATEMENT_FIELDS. */

@@ -9,6 +9,15 @@ text -> if(lengthUTF8(text) <= 200, text, concat(leftUTF8(text, 200), '…', lef
 (t, d) -> toUInt32({{interval number}}) AS interval_of,
 (n, d) -> {{interval start}} AS start_of,
 (counts, n) -> arrayMap(k -> counts[k], range(toUInt32(n))) AS filled,
+(start_text, lowest_day, highest_day) -> {{partial days}} AS partial_days_of,
+
+-- The days from `lowest_day` to `highest_day` in the week or month that starts on `start_text`, or NULL if that is all of them.
+-- name: days of a cut interval
+nullIf(least({{next start}}, highest_day + 1) - greatest({{own start}}, lowest_day), {{next start}} - {{own start}})
+-- name: own start
+toDateOrZero(start_text)
+-- name: next start
+toDate(start_of(1, {{own start}}))
 
 -- The IDs that SDKs give to devices: UUIDs, the longer form of older SDKs, and cookieless IDs. Amplitude appends R or S
 -- on Android, and its older browser SDK uses 22 base64url characters. persons.js has the same pattern.

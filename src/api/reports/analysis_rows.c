@@ -89,14 +89,14 @@ static void put_row(struct call *call, const struct field *list, struct slice ro
     /* The columns for each list's members after `value`, and after those in the array `totals`. */
     static const struct {
         const char *list, *columns[10];
-    } lists[] = {
-        {"points",
-         {"start", "event_count", "person_count", "sum_value", "mean_value", "median", "p75"}},
-        {"totals", {"first_seen", "last_seen", "last_uuid"}},
-        {"steps",
-         {"step", "name", "person_count", "percent", "dropped", "median_seconds", "dropped_ids",
-          "open_count", "partial_days"}},
-        {"cohorts", {"start", "person_count", "returned", "ended"}}};
+    } lists[] = {{"points",
+                  {"start", "event_count", "person_count", "sum_value", "mean_value", "median",
+                   "p75", "partial_days"}},
+                 {"totals", {"first_seen", "last_seen", "last_uuid"}},
+                 {"steps",
+                  {"step", "name", "person_count", "percent", "dropped", "median_seconds",
+                   "dropped_ids", "open_count", "partial_days"}},
+                 {"cohorts", {"start", "person_count", "returned", "ended", "partial_days"}}};
     size_t i = 0;
     struct slice value = SLICE("null");
 

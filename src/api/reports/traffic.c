@@ -420,7 +420,7 @@ static int send_traffic(struct call *call, struct err *e)
                 call->out, field->members, row,
                 COLUMNS("first_date", "last_date", "counted_until", COUNT_COLUMNS));
             put_list(call->out, series, rows, field->name,
-                     COLUMNS("value", COUNT_COLUMNS, RATE_COLUMNS));
+                     COLUMNS("value", COUNT_COLUMNS, RATE_COLUMNS, "partial_days"));
             (void)analysis_put_columns(call->out, series + 1, row, COLUMNS(RATE_COLUMNS));
             current = field == call->op->output ? row : current;
             jw_end_object(call->out);
@@ -457,7 +457,7 @@ static int send_traffic(struct call *call, struct err *e)
 
 static const struct field point[] = {
     FIELD(TEXT, "start", "The interval's first day, or for an hour its local time"), COUNT_FIELDS,
-    RATE_FIELDS, {0}};
+    RATE_FIELDS, PARTIAL_DAYS_FIELD, {0}};
 static const struct field period[] = {
     FIELD(TEXT, "from", "The first day"), FIELD(TEXT, "to", "The last day"),
     FIELD(TEXT, "until", "While the period is running, the one before is counted only up to this "

@@ -134,6 +134,7 @@ SELECT list,
   if(list = 'previous', earlier_day, first_day) AS first_date,
   if(list = 'previous', earlier_last_day, last_day) AS last_date,
   if(list = 'previous' AND cut < earlier_until, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until,
+  partial_days_of(value, first_date, last_date) AS partial_days,
   -- The 1 is `recent`.
   max(has(people, cityHash64('$posthog_cookieless') + 1)) AS has_shared_id,
   count() OVER (PARTITION BY list) AS list_size

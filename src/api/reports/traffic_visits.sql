@@ -15,6 +15,7 @@ SELECT list,
   if(list = 'previous', earlier_day, first_day) AS first_date,
   if(list = 'previous', earlier_last_day, last_day) AS last_date,
   if(list = 'previous' AND cut < earlier_until, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until,
+  partial_days_of(value, first_date, last_date) AS partial_days,
   has_shared_id, list_size
 FROM (
   SELECT if(recent, 'current', 'previous') AS list, '' AS item, k, sum(people) AS people, sum(amounts) AS amounts,
