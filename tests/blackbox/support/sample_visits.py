@@ -199,6 +199,15 @@ class Period:
         return {"hour": local.replace(minute=0, second=0, microsecond=0), "day": day,
                 "week": day - dt.timedelta(day.weekday()), "month": day.replace(day=1)}[self.interval].isoformat()
 
+    def heading(self, start):
+        """An interval's start, with its days in the period if it also has others."""
+        if self.interval in ("hour", "day"):
+            return {"start": start}
+        first = dt.datetime.fromisoformat(f"{start}T12:00").replace(tzinfo=self.zone)
+        noons = (first + dt.timedelta(n) for n in range(31))
+        inside = [self.has(noon) for noon in noons if self.start(noon) == start]
+        return {"start": start} | ({} if all(inside) else {"partial_days": sum(inside)})
+
     def select(self, events):
         return [event for event in events if self.has(event.time) and passes(self.person_filters, event.profile)]
 
@@ -299,7 +308,7 @@ def traffic_of(period, events, filters):
     by_start = [grouped(views, lambda view: period.start(view.time)),
                 grouped(visits, lambda visit: period.start(visit.views[0].time)),
                 grouped(events, lambda event: period.start(event.time))]
-    series = [{"start": start, **counts(*(items[start] for items in by_start))} for start in period.starts]
+    series = [{**period.heading(start), **counts(*(items[start] for items in by_start))} for start in period.starts]
     figures = {"from": str(period.first), "to": str(period.last), "until": None, "series": series}
     return figures | counts(views, visits, events), visits, events
 
@@ -379,7 +388,7 @@ def trend(events, request):
     undated = {"first_seen": None, "last_seen": None, "last_uuid": None}
     for value, group in groups:
         by_start = grouped(group, lambda event: period.start(event.time))
-        points += [{"value": value, "start": start, **counts(by_start[start])} for start in period.starts]
+        points += [{"value": value, **period.heading(start), **counts(by_start[start])} for start in period.starts]
     return {"points": points, "breakdown_values": count, **({"rest": rest} if others else {}),
             "totals": [{"value": value, **counts(group), **undated} for value, group in groups]}
 
@@ -435,7 +444,7 @@ def retention(events, request):
     groups, count = broken_down(first_of_each_person(entries), request)
     for value, group in groups:
         by_start = grouped(group, lambda event: period.start(event.time))
-        cohorts += [{"value": value, "start": start, "persons": len(by_start[start]),
+        cohorts += [{"value": value, **period.heading(start), "persons": len(by_start[start]),
                      "returned": [sum((e.person, later) in returns for e in by_start[start])
                                   for later in period.starts[n:]], "ended": len(period.starts) - n - cut_off}
                     for n, start in enumerate(period.starts) if by_start[start]]
