@@ -250,7 +250,7 @@ export function analysis(signal, project, page) {
         { title: 'Add a filter', profiles: !isShared, ...page.filters },
         (filter) => update(filterAddition(params, filter)),
       );
-    const picker = periodPicker(signal, project, params, update);
+    const picker = periodPicker(signal, project, page.operation, params, update);
     if (page.option) picker.prepend(page.option(params, update));
     picker.append(
       named(
@@ -262,7 +262,7 @@ export function analysis(signal, project, page) {
       picker.append(
         named(
           'save',
-          button('Save', () => saveReport(project, page.operation, requestOf)),
+          button('Save', () => saveReport(project, page.operation, requestOf, update)),
         ),
       );
     redraw(

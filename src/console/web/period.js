@@ -29,7 +29,11 @@ const API_RANGES = new Map([
   ['month', 'this_month'],
   ['last-month', 'last_month'],
 ]);
-const NO_PERIOD = { range: '', days: '', from: '', to: '', interval: '' };
+const NO_PERIOD = { range: '', days: '', from: '', to: '' };
+/** The most intervals that the server takes, for the reports whose page has a choice of them. @type {Record<string, number>} */
+const INTERVALS_MAX = { trend: 1000, retention: 100 };
+/** As the server counts them for that limit. @type {Record<string, number>} */
+const INTERVAL_HOURS = { hour: 1, day: 24, week: 168, month: 730 };
 
 export const localZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
 let defaultZone = localZone();
@@ -86,9 +90,15 @@ export function daysOf(params) {
   return { first: from ?? addDays(last, 1 - days), last, today };
 }
 
+/** The period that Traffic is compared with, or empty. Nothing comes before all time. @param {URLSearchParams} params */
+export const compareOf = (params) =>
+  (params.get('range') !== 'all' &&
+    ['previous', 'year'].find((name) => name === params.get('compare'))) ||
+  '';
+
 /**
  * The parameters of the period before or after: as many months if it has whole months, and else as
- * many days. A step that reaches today gives a period that moves with the current day.
+ * many days. A step that ends today gives a period that moves with the current day.
  * @param {URLSearchParams} params @param {1 | -1} direction @returns {Record<string, string>}
  */
 function stepped(params, direction) {
@@ -105,8 +115,9 @@ function stepped(params, direction) {
   }
   const days = (Date.parse(last) - Date.parse(first)) / DAY_MS + 1;
   // With Compare, the last days end yesterday (compareFields).
-  const newest = params.get('compare') && days > 1 ? addDays(today, -1) : today;
+  const newest = compareOf(params) && days > 1 ? addDays(today, -1) : today;
   const to = addDays(!from && last === today ? newest : last, direction * days);
+  if (to > newest) return { from: addDays(to, 1 - days), to };
   return { days: String(days), to: to < newest ? to : '' };
 }
 
@@ -116,7 +127,6 @@ function stepButton(params, direction, update) {
   const isOpen = ['all', 'since'].includes(params.get('range') ?? '');
   const enabled = !isOpen && (direction < 0 || last < today);
   const label = direction < 0 ? 'Previous period' : 'Next period';
-  const interval = params.get('interval') ?? '';
   return named(
     label,
     h(
@@ -126,7 +136,7 @@ function stepButton(params, direction, update) {
         title: label,
         'aria-label': label,
         'aria-disabled': String(!enabled),
-        onclick: () => enabled && update({ ...NO_PERIOD, interval, ...stepped(params, direction) }),
+        onclick: () => enabled && update({ ...NO_PERIOD, ...stepped(params, direction) }),
       },
       direction < 0 ? '‹' : '›',
     ),
@@ -150,16 +160,46 @@ export function periodLabel(request) {
   return new Map(RANGES).get(range ?? String(days)) ?? `Last ${days} days`;
 }
 
+/** The period's first and last day. @param {URLSearchParams} params */
+export function datesOf(params) {
+  const { first: from, last: to } = daysOf(params);
+  return { from, to };
+}
+
+/** In days. @param {URLSearchParams} params */
+function lengthOf(params) {
+  const { range, from, to, days } = period(params);
+  return from && to
+    ? (Date.parse(to) - Date.parse(from)) / DAY_MS + 1
+    : (days ?? { yesterday: 1, last_week: 7 }[String(range)] ?? 31);
+}
+
 /**
- * A copy of `params` with the period of `source`. As in the picker, another period resets the interval.
+ * The chosen interval stays with another period, unless that would have too many, or the page could not change it.
+ * @param {URLSearchParams} params With the new period. @param {string} operation
+ */
+function keptInterval(params, operation) {
+  const interval = params.get('interval') ?? '';
+  return 24 * lengthOf(params) <= INTERVALS_MAX[operation] * INTERVAL_HOURS[interval]
+    ? interval
+    : '';
+}
+
+/**
+ * A copy of `params` with the period of `source`.
+ * @param {string} operation The report that `params` are for.
  * @param {URLSearchParams} [source] @param {URLSearchParams} [params]
  */
-export function withPeriodOf(source, params) {
+export function withPeriodOf(operation, source, params) {
   const merged = new URLSearchParams(params);
-  for (const name of ['range', 'days', 'from', 'to', 'timezone']) {
-    if (name !== 'timezone' && merged.get(name) !== source?.get(name)) merged.delete('interval');
-    merged.set(name, source?.get(name) ?? '');
+  const names = Object.keys(NO_PERIOD);
+  const isSame = names.every((name) => params?.get(name) === source?.get(name));
+  for (const name of [...names, 'timezone']) {
+    const value = source?.get(name);
+    if (value) merged.set(name, value);
+    else merged.delete(name);
   }
+  if (!isSame && !keptInterval(merged, operation)) merged.delete('interval');
   return merged;
 }
 
@@ -168,11 +208,7 @@ export function withPeriodOf(source, params) {
  * @param {URLSearchParams} params @param {number} [most]
  */
 export function intervalOf(params, most = 100) {
-  const { range, from, to, days } = period(params);
-  const length =
-    from && to
-      ? (Date.parse(to) - Date.parse(from)) / DAY_MS + 1
-      : (days ?? { yesterday: 1, last_week: 7 }[String(range)] ?? 31);
+  const length = lengthOf(params);
   return (
     params.get('interval') ??
     (24 * length <= most ? 'hour' : length <= most ? 'day' : length <= 7 * most ? 'week' : 'month')
@@ -199,14 +235,22 @@ async function firstMonth(signal, project, timezone) {
   );
 }
 
-/** @param {AbortSignal} signal @param {string} project @param {URLSearchParams} params @param {import('./analysis.js').Update} update */
-export function periodPicker(signal, project, params, update) {
+/**
+ * @param {AbortSignal} signal @param {string} project @param {string} operation
+ * @param {URLSearchParams} params @param {import('./analysis.js').Update} update
+ */
+export function periodPicker(signal, project, operation, params, update) {
   const { from, to, days, timezone } = period(params);
+  /** @param {Record<string, string>} chosen */
+  function setPeriod(chosen) {
+    const merged = withPeriodOf(operation, new URLSearchParams({ ...chosen, timezone }), params);
+    update({ ...NO_PERIOD, ...chosen, interval: merged.get('interval') ?? '' });
+  }
   /** @param {FormData} data */
   async function action(data) {
     const [first, last] = [String(data.get('from')), String(data.get('to'))];
     if (first > last) throw new Error('The first day must not be after the last.');
-    update({ ...NO_PERIOD, from: first, to: last });
+    setPeriod({ from: first, to: last });
   }
   /** @param {string} value @param {HTMLSelectElement} control */
   async function choose(value, control) {
@@ -223,10 +267,9 @@ export function periodPicker(signal, project, params, update) {
       );
     } else if (value === 'all') {
       const first = await firstMonth(signal, project, timezone);
-      if (control.isConnected && control.value === value)
-        update({ ...NO_PERIOD, range: value, from: first });
+      if (control.isConnected && control.value === value) setPeriod({ range: value, from: first });
     } else {
-      update({ ...NO_PERIOD, [Number(value) ? 'days' : 'range']: value });
+      setPeriod({ [Number(value) ? 'days' : 'range']: value });
     }
   }
   const ranges = new Map(RANGES);

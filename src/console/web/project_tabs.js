@@ -68,7 +68,7 @@ function tabLinks(signal, route, tabs, current) {
       const path = `${route}/${tab.name}`;
       links[at].href = withParams(
         `#/${path}`,
-        tab.operation ? withPeriodOf(choices.get(route), choices.get(path)) : {},
+        tab.operation ? withPeriodOf(tab.operation, choices.get(route), choices.get(path)) : {},
       );
     }
   }

@@ -124,8 +124,11 @@ async function findSaved(project, kind, name) {
   return reports.find((each) => each.name === name && each.kind === kind && each.request);
 }
 
-/** @param {string} project @param {string} kind @param {RequestOf} requestOf */
-export async function saveReport(project, kind, requestOf) {
+/**
+ * The page then is the report that was saved, so that a further save cannot replace the one that it began with.
+ * @param {string} project @param {string} kind @param {RequestOf} requestOf @param {import('./analysis.js').Update} update
+ */
+export async function saveReport(project, kind, requestOf, update) {
   const params = routeParams();
   const saved = await findSaved(project, kind, params.get('saved'));
   const opened = saved ? fieldsOf(reopen(saved).params, requestOf) : {};
@@ -151,6 +154,7 @@ export async function saveReport(project, kind, requestOf) {
       measure,
       replace: data.has('replace'),
     });
+    update({ saved: name, ...(grows && { interval: request.interval }) });
     toast('Report saved. It is on the Saved tab.');
   }
   ask(

@@ -87,7 +87,7 @@ function exampleLink(
   current,
 ) {
   const pairs = [...events.map((name) => ['event', name]), ...Object.entries(params)];
-  const href = withParams(routePath(), withPeriodOf(current, new URLSearchParams(pairs)));
+  const href = withParams(routePath(), withPeriodOf('trend', current, new URLSearchParams(pairs)));
   return h('a', { href, class: 'button chip' }, label);
 }
 
