@@ -361,13 +361,13 @@ export function analyticsTests() {
     await open(`projects/store?${WEEK}`);
     await click('1 SDK event');
     await shows(cells('Events'), ['signup', '2', '2', '40%', '$exception', '0', '1', '–']);
-    assert.match(await downloaded('Download traffic chart CSV'), /\n"current","2025-03-24",5,5,5,[^]*\n"previous","2025-03-17",0,/);
+    assert.match(await downloaded('Download traffic chart CSV'), /^\ufeff"Period","Day","Visitors","Views",.*\n"Current","2025-03-24",5,5,5,[^]*\n"Earlier","2025-03-17",0,/);
     await click('signup');
     await shows(cells('Campaigns'), ['007', '1', '1', '100%', '=1+1', '1', '1', '25%']);
     await shows(cells('Events'), ['signup', '2', '2', '40%']);
     await see('the share of the 5 persons with any event');
     assert.equal(await downloaded('Download campaigns CSV'),
-      '\ufeff"value","visitors","count","conversion_percent","bounce_rate","session_seconds"\n"\'007",1,1,100,0,60\n"\'=1+1",1,1,25,0,60\n');
+      '\ufeff"Campaign","Visitors","Views","Conversion (%)"\n"\'007",1,1,100\n"\'=1+1",1,1,25\n');
     await audit('conversions');
   });
 
@@ -419,12 +419,12 @@ export function analyticsTests() {
     await audit('saved');
     await page.unrouteAll();
     assert.equal(most, 2);
-    for (const [name, label, table] of [['Seats', 'trend chart', 'points'], ['Seats', 'trend totals', 'totals'],
-      ['Returns', 'retention', 'cohorts'], ['Site', 'traffic totals', 'totals']]) {
-      assert.equal(await downloaded(`Download ${label} CSV`),
-        await server.cli('saved-report', 'run', 'store', name, '--format', 'spreadsheet', '--table', table));
+    for (const [label, lines] of [['trend chart', /^\ufeff"Event","Day","Mean","Persons","Events","Sum"\n/],
+      ['trend totals', /^\ufeff"Event","Mean","Persons","Events","Sum"\n"signup",/], ['retention', /^\ufeff"Cohort","Persons","Day 0 \(%\)",/],
+      ['traffic totals', /"Bounce rate \(%\)","Session length \(s\)","Events"\n"Current","2025-03-24","2025-03-30",,5,/]]) {
+      assert.match(await downloaded(`Download ${label} CSV`), lines);
     }
-    assert.match(await downloaded('Download funnel CSV'), /\n,2,"signup",1,25,3,60,0\n$/);
+    assert.match(await downloaded('Download funnel CSV'), /\n2,"signup",1,25,3,0,60\n$/);
     await click('Delete Recent');
     await click('Delete report');
     await shows(page.locator('article h2 a'), [MARKUP, 'Returns', 'Seats', 'Site']);
@@ -444,9 +444,9 @@ export function analyticsTests() {
       async function check() {
         if (kind === 'trend') await see('Showing the 3 largest of 5 values');
         if (kind !== 'retention') return;
-        await see('Did $pageview, then $pageview.');
+        await see('in which they first did $pageview in the period.');
         const [file] = await Promise.all([page.waitForEvent('download'), click('Download retention 007 CSV')]);
-        assert.equal(file.suggestedFilename(), 'A - retention 007.csv');
+        assert.equal(file.suggestedFilename(), 'A - retention 007 - $pageview - 2025-03-24 to 2025-03-26.csv');
       }
       await follow('Saved');
       await check();

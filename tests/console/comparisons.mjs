@@ -40,8 +40,8 @@ export function comparisonTests() {
     await click('Add event');
     await choose('Event 2', MARKUP);
     await totals('order', '3', '2', MARKUP, '1', '1');
-    assert.deepEqual((await options('Break down by')).slice(-6),
-      ['Browser', 'Operating system', 'Clicked text', 'amount', '$lib', 'Profile value…']);
+    assert.deepEqual((await options('Break down by')).slice(-7),
+      ['Browser', 'Operating system', 'Clicked text', 'amount', '$lib', 'Profile value…', 'Other property…']);
     await addBound('Add filter', 'is at least', '130');
     await totals('order', '1', '1');
     await addBound('Add filter', 'is at least', '99.5');

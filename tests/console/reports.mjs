@@ -154,16 +154,16 @@ test('a project without events is not remembered', async () => {
   await shows(page.locator('.totals td'), ['All events', '1', '1']);
 });
 
-test('Details and the CSV have each row’s bounce rate and session length', async () => {
+test('Details and its CSV have each row’s bounce rate and session length', async () => {
   await arrive(`projects/site/traffic?${WEEK}`);
   await click('Details', card('Referrers'));
   await shows(dialog.locator('th'), ['Referrer', 'Visitors', 'Views', 'Bounce rate', 'Session length']);
   await shows(dialog.locator('td'), ['news.example', '2', '3', '50%', '1m 30s', 'Direct or unknown', '2', '2', '100%', '0s']);
   await audit('details');
+  assert.equal(await downloaded('Download referrers details CSV'),
+    '\ufeff"Referrer","Visitors","Views","Bounce rate (%)","Session length (s)"\n"news.example",2,3,50,90\n"Direct or unknown",2,2,100,0\n');
   await click('Close');
-  assert.equal(await downloaded('Download referrers CSV'), await server.cli('analyze', 'traffic', 'site', '--from', '2025-03-24',
-    '--to', '2025-03-30', '--table', 'referrers', '--format', 'spreadsheet'));
-  assert.match(await downloaded('Download pages CSV'), /^\ufeff"value","visitors","count"\n/);
+  assert.equal(await downloaded('Download referrers CSV'), '\ufeff"Referrer","Visitors","Views"\n"news.example",2,3\n"Direct or unknown",2,2\n');
   await see('Countries are approximate', card('Countries'));
   await audit('traffic-as-of');
 
@@ -171,7 +171,7 @@ test('Details and the CSV have each row’s bounce rate and session length', asy
   await click('order');
   await visitors(1);
   assert.equal(await downloaded('Download entry pages CSV'),
-    '\ufeff"value","visitors","count","conversion_percent","bounce_rate","session_seconds"\n"/",1,1,50,0,180\n');
+    '\ufeff"Entry page","Visitors","Sessions","Conversion (%)"\n"/",1,1,50\n');
   await click('Details', card('Entry pages'));
   await shows(dialog.locator('td'), ['/', '1', '1', '50%', '0%', '3m 0s']);
   await audit('details-conversions');

@@ -45,7 +45,7 @@ export function subscriptionTests() {
     await see('17.2% converted: 35 of 203 persons');
     await choose('Within', '30 days');
     await see('165 dropped off');
-    assert.match(await downloaded('Download funnel CSV'), /"dropped_off","median_seconds","open"\n.*\n,2,"paid",35,17.2,165,1296000,3\n$/);
+    assert.match(await downloaded('Download funnel CSV'), /"Dropped off","Still open","Median time \(s\)"\n.*\n2,"paid",35,17.2,165,3,1296000\n$/);
     await click('165 dropped off (81.3%)');
     await see('of 165 persons', dialog);
     await click('Close');
@@ -72,7 +72,7 @@ export function subscriptionTests() {
     await shows(rows.locator('td:nth-child(6)'), [...Array(5).fill('0'), '3']);
     assert.equal(await page.getByText('Showing the').count(), 0);
     await audit('funnel-weeks');
-    assert.match((await downloaded('Download funnel by week CSV')).trim(), /,0,,3,\d?$/);
+    assert.match((await downloaded('Download funnel by week CSV')).trim(), /^"Started",.*,"Partial days"\n[^]*,0,"0% to 56.2%",3,0,3,\d?$/);
     await rows.last().locator('td:nth-child(6)').getByRole('button').click();
     await shows(dialog.getByRole('link'), ['user200', 'user201', 'user202']);
     await click('Close');

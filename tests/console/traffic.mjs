@@ -183,7 +183,7 @@ test('a viewer gets an approximate report with a live count, but no exact report
   await other.close();
 });
 
-test('Compare uses whole days, and a dash where the earlier list was cut', async () => {
+test('Compare uses whole days, and gives the least change where the earlier list was cut', async () => {
   await arrive(`projects/shop?${WEEK}`);
   await visitors(3);
   const compare = page.getByRole('combobox', { name: 'Compare' });
@@ -192,12 +192,12 @@ test('Compare uses whole days, and a dash where the earlier list was cut', async
   await shows(card('Pages').locator('td'), ['/', '3', '↑ 50%', '3', '/docs', '1', '↓ 50%', '1', '/new', '1', 'New', '1']);
   assert.deepEqual(bodies().map(({ from, to }) => [from, to]), [['2025-03-24', '2025-03-30'], ['2025-03-17', '2025-03-23']]);
   assert.equal(await downloaded('Download pages CSV'),
-    '\ufeff"value","visitors","count","earlier_visitors","change_percent"\n"/",3,3,2,50\n"/docs",1,1,2,-50\n"/new",1,1,0,\n');
+    '\ufeff"Page","Visitors","Change (%)","Views"\n"/",3,50,3\n"/docs",1,-50,1\n"/new",1,"New",1\n');
   await audit('compare');
 
   await tabTo(compare);
   await page.keyboard.press('ArrowDown');
-  await shows(column(card('Pages'), 3), ['↓ 50%', '–', '–']);
+  await shows(column(card('Pages'), 3), ['↓ 50%', '–', '–', ...Array(5).fill('↓ 100%')]);
   await see(/Mar 24\s–\s30, 2025 with Mar 25\s–\s31, 2024/);
   await see('↓ 50% from 6', page.locator('.metrics'));
   await hasFocus(compare);
@@ -220,6 +220,84 @@ test('Compare uses whole days, and a dash where the earlier list was cut', async
   await see('Compare needs a whole day');
 });
 
+// In each week, 100 pages have two visitors. /gone had 9 and has none, /fell had 7 and has 1, and /hit had 1 and has 8.
+const LONG = '/articles/2025/03/a-title-that-is-far-too-long-for-its-cell-and-also-for-the-chip-of-a-filter-part-';
+async function sendNews() {
+  const crowd = (size, day, path, properties) => Array.from({ length: size }, (_, n) => view(`${path} ${n}`, `${day}T10:00`, path, properties));
+  await send(await server.project('news'), [
+    ...[18, 25].flatMap((day) => Array.from({ length: 100 }, (_, n) => crowd(2, day, LONG + n)).flat()),
+    ...crowd(9, 18, '/gone', { $referring_domain: 'lost.example', utm_campaign: 'winter' }), ...crowd(7, 18, '/fell'), ...crowd(1, 25, '/fell'),
+    ...crowd(1, 18, '/hit'), ...crowd(8, 25, '/hit', { $referring_domain: 'new.example' }), ...crowd(3, 25, '/%D1%81%D0%B0%D0%B9%D1%82'),
+    ...crowd(5, 11, '/fell'),
+  ]);
+}
+const cellsOf = (at) => dialog.locator('tbody tr').nth(at).locator('td');
+
+test('Compare’s Details has what was lost and gained, for one further request', async () => {
+  await sendNews();
+  await arrive(`projects/news?compare=previous&${WEEK}`);
+  await shows(card('Campaigns').locator('td'), ['winter', '0', '↓ 100%', '0']);
+  await press(button('Details', card('Referrers')));
+  await press(button('Change', dialog));
+  await shows(column(dialog, 4), ['↑ 8', '↓ 4', '↓ 9']);
+  await shows(cellsOf(0), ['new.example', '8', '0', '↑ 8', 'New', '8', '100%', '0s']);
+  await shows(cellsOf(2), ['lost.example', '0', '9', '↓ 9', '↓ 100%', '0', '–', '–']);
+  await audit('compare-referrers');
+  assert.equal(bodies().length, 2, 'whole lists need no request');
+  await click('Close');
+
+  await press(button('Details', card('Pages')));
+  await press(button('Change', dialog));
+  await shows(cellsOf(0), ['/hit', '8', '< 3', '↑ ≥6', '↑ ≥300%', '8', '–']);
+  await page.keyboard.press('Enter');
+  await shows(cellsOf(0), ['/gone', '0', '9', '↓ 9', '↓ 100%', '0', '–']);
+  await shows(cellsOf(1), ['/fell', '1', '7', '↓ 6', '↓ 86%', '1', '–']);
+  await see('Only the top 100 of 103 rows and the top 100 of 103 earlier rows', dialog);
+  await audit('compare-pages');
+  assert.deepEqual(bodies().slice(2).map(({ lists, from, filters }) => [lists, from, filters?.page.is]),
+    [[['pages'], '2025-03-24', ['/gone', '/fell']], [['page_times'], '2025-03-24', undefined]]);
+  const file = await downloaded('Download pages details CSV');
+  assert.match(file, /^\ufeff"Page","Visitors","Before","Change","Change \(%\)","Views","Time on page \(s\)"\n"\/gone",0,9,-9,-100,0,\n/);
+  assert.match(file, /\n"\/сайт",3,"fewer than 3","at least 1","at least 50",3,\n"\/hit",8,/);
+
+  // Only the earlier list is cut here, so the request is for that period.
+  await arrive('projects/shop?compare=year&from=2025-03-24&to=2025-03-30');
+  await visitors(3);
+  await page.route(TRAFFIC, (route) => route.fulfill({ status: 503, json: { message: 'the engine is starting' } }), { times: 1 });
+  await click('Details', card('Pages'));
+  await shows(cellsOf(2), ['/new', '1', '< 2', '–', '–', '1', '1m 0s']);
+  await press(button('Try again'));
+  await shows(cellsOf(2), ['/new', '1', '0', '↑ 1', 'New', '1', '1m 0s']);
+  assert.deepEqual([bodies().at(-1).from, bodies().at(-1).filters], ['2024-03-25', { page: { is: ['/docs', '/new'] } }]);
+});
+
+test('long paths keep their end, and a file waits for its columns and is named for them', async () => {
+  await arrive(`projects/news?filter:is_not.page=${LONG}99&${WEEK}`);
+  await visitors(210);
+  await page.setViewportSize({ width: 375, height: 740 });
+  for (const cut of [card('Pages').locator('.shortened').last(), page.locator('.chip .shortened')]) {
+    assert.deepEqual(await cut.locator('span').evaluateAll((parts) => parts.map((part) => part.scrollWidth > part.clientWidth + 1)), [true, false]);
+  }
+  await audit('long-paths');
+  const held = Promise.withResolvers();
+  await page.route(TRAFFIC, (route) => held.promise.then(() => route.continue()));
+  await click('Details', card('Pages'));
+  assert.ok(await button(`${LONG}0`, dialog).evaluate((row) => row.scrollWidth <= row.clientWidth && row.clientHeight > 40), 'it wraps');
+  const download = page.waitForEvent('download');
+  await click('Download pages details CSV');
+  await dialog.locator('.csv[aria-busy]').waitFor();
+  held.resolve();
+  assert.equal((await download).suggestedFilename(), 'pages details - 2025-03-24 to 2025-03-30.csv');
+});
+
+test('all time is not compared', async () => {
+  await arrive(`projects/news?compare=previous&${WEEK}`);
+  await choose('Period', 'All time');
+  await page.waitForURL(/range=all/);
+  await shows(card('Pages').locator('th'), ['Page', 'Visitors', 'Views']);
+  assert.equal(await page.getByRole('combobox', { name: 'Compare' }).isDisabled(), true);
+});
+
 test('the arrows step a period by its days or its months', async () => {
   await page.route(TRAFFIC, () => {}); // only the address matters
   for (const steps of [
@@ -239,6 +317,12 @@ test('the arrows step a period by its days or its months', async () => {
       }
     }
     assert.equal(await button('Next period').isDisabled(), !steps[0].includes('to='));
+  }
+  for (const [start, next] of [['compare=previous&days=7&to=2025-03-24', 'compare=previous&from=2025-03-25&to=2025-03-31'],
+    ['days=28&to=2025-03-28', 'from=2025-03-29&to=2025-04-25']]) {
+    await arrive(`projects/shop/traffic?${start}`);
+    await click('Next period');
+    assert.equal(query(), next, 'no day is repeated');
   }
   await page.unrouteAll({ behavior: 'ignoreErrors' });
   await arrive(`projects/shop/traffic?${WEEK}`);
@@ -297,24 +381,26 @@ test('the pages’ Details loads the time on each page, and says so if that fail
   await press(button('Time on page'));
   await audit('page-times');
   assert.equal(await downloaded('Download pages details CSV'),
-    '\ufeff"value","visitors","count","timed_views","seconds"\n"/docs",1,1,1,300\n"/",3,3,1,120\n"/new",1,1,1,60\n');
+    '\ufeff"Page","Visitors","Views","Time on page (s)"\n"/docs",1,1,300\n"/",3,3,120\n"/new",1,1,60\n');
   await click('Close');
-  assert.match(await downloaded('Download pages CSV'), /^\ufeff"value","visitors","count"\n/);
+  assert.match(await downloaded('Download pages CSV'), /^\ufeff"Page","Visitors","Views"\n/);
 
   await arrive('projects/shop?from=2025-03-30&to=2025-03-30');
   await click('Details', card('Pages'));
   await shows(dialog.getByTitle('No view has a time'), ['–']);
 });
 
-test('one selected page has a card with the next and previous pages', async () => {
+test('one selected page has its time on page, and a card with the next and previous pages', async () => {
   await arrive(`projects/shop?${WEEK}`);
   await press(button('/'));
   await shows(card('Next pages').locator('td'), ['/new', '1', '1']);
+  await shows(page.locator('.page-time div'), ['Time on page', '2m 0s', 'Mean of 1 view']);
+  assert.match(await downloaded('Download traffic totals CSV'), /,"Time on page \(s\)"\n"Current",.*,120\n"Earlier",.*,\n$/);
   await audit('next-pages');
   await press(button('Previous'));
   await shows(card('Previous pages').locator('td'), ['/docs', '1', '1']);
   await hasFocus(button('Previous'));
-  assert.deepEqual(bodies().map(({ lists }) => lists), [VISIBLE, VISIBLE, ['next_pages', 'previous_pages']]);
+  assert.deepEqual(bodies().map(({ lists }) => lists), [VISIBLE, VISIBLE, ['next_pages', 'previous_pages', 'page_times']]);
   await press(button('/docs', card('Previous pages')));
   await see('No session came from another page');
   await visitors(1);
@@ -376,4 +462,85 @@ test('Projects shows a new site’s first visit, and a backlog only while there 
   await audit('projects-attention');
   await press(button('Resume', dialog));
   await until('the backlog is gone', async () => (await row.locator('.badge').count()) === 0);
+});
+
+test('a week that the period cuts is marked in charts, tables and files', async () => {
+  const CUT = 'from=2025-03-11&to=2025-03-25&interval=week';
+  const NOTE = 'Cut by the period: Week of Mar 10 (partial: 6 days) and Week of Mar 24 (partial: 2 days).';
+  const partialDays = async (name) => (await downloaded(`Download ${name} CSV`)).trim().split('\n').map((line) => line.split(',').at(-1));
+  for (const [tab, file, days] of [['trends', 'trend chart', ['6', '', '2']], ['traffic', 'traffic chart', ['6', '', '2', '', '', '1']],
+    ['funnels', 'funnel by week', ['6', '', '2']]]) {
+    await arrive(`projects/news/${tab}?${CUT}${tab === 'funnels' ? '&breakdown=$week' : ''}`);
+    await see(NOTE);
+    assert.match(await page.locator('.series-0 .line:not(.unfinished)').getAttribute('d'), /^M50 [\d.]+h0$/, 'only the whole week is solid');
+    assert.deepEqual(await partialDays(file), ['"Partial days"', ...days]);
+    if (tab === 'trends') await audit('cut-weeks');
+  }
+  await arrive(`projects/news/retention?${CUT}&return=signup`);
+  await shows(column(page, 1), ['Week of Mar 10 Partial: 6 days', 'Week of Mar 17', 'Week of Mar 24 Partial: 2 days']);
+  await shows(column(page, 3).locator('.running'), ['0%', '0%']);
+  await see('In week 0, it may have come first.');
+  assert.deepEqual(await partialDays('retention'), ['"Partial days"', '6', '', '2']);
+  await audit('cut-cohorts');
+});
+
+test('the interval stays with another period, unless there would be too many', async () => {
+  await arrive('projects/news/retention?days=28&interval=week');
+  await see('Cohort');
+  await follow('Trends');
+  await choose('Interval', 'Hour');
+  await choose('Period', 'Last 7 days');
+  assert.equal(query(), 'days=7&interval=hour');
+  assert.match(await page.getByRole('link', { name: 'Retention' }).getAttribute('href'), /interval=week/);
+  await choose('Period', 'Last 90 days');
+  assert.equal(query(), 'days=90');
+});
+
+test('after a save, the page is the report just saved', async () => {
+  async function save(name) {
+    await click('Save');
+    if (name) await page.getByLabel('Name', { exact: true }).fill(name);
+    else await page.getByLabel('Replace').check();
+    await press(button('Save report'));
+    await dialog.waitFor({ state: 'detached' });
+  }
+  await arrive('projects/news/trends?days=7');
+  await save('Original');
+  await page.getByRole('heading', { name: 'Original' }).waitFor();
+  await choose('Period', 'Last 28 days');
+  await save('Copy');
+  await page.getByRole('heading', { name: 'Copy' }).waitFor();
+  await hasFocus(button('Save'));
+  await choose('Period', 'Last 90 days');
+  await save();
+  const { reports } = await server.api('/api/v1/projects/news/saved-reports');
+  assert.deepEqual(reports.map(({ name, request }) => [name, request.days]), [['Copy', 90], ['Original', 7]]);
+});
+
+test('a name that the catalog lacks can be typed', async () => {
+  await send(await server.project('old'), [
+    { event: 'recent', distinct_id: 'ann' }, event('signup', 'ann', '24T10:00'), event('paid', 'ann', '25T10:00', { plan: 'pro', revenue: 49 })]);
+  async function type(label, noun, name) {
+    await choose(label, `Other ${noun}…`);
+    await page.getByLabel(`Name of the ${noun}`).fill(` ${name} `);
+    await page.keyboard.press('Enter');
+    await dialog.waitFor({ state: 'detached' });
+  }
+  await arrive(`projects/old/trends?${WEEK}`);
+  await type('Event', 'event', 'paid');
+  await choose('Measure', 'Sum');
+  await type('Of property', 'property', 'revenue');
+  await type('Break down by', 'property', 'plan');
+  await shows(page.locator('.totals td'), ['pro', '49', '1', '1', '49']);
+  await follow('Funnels');
+  await type('Step 1', 'event', 'signup');
+  await type('Step 2', 'event', 'paid');
+  await see('100% converted: 1 of 1');
+  await type('Break down by', 'property', 'plan');
+  await see('Broken down by “plan” as it was in step 1, signup.');
+  await audit('funnel-caption');
+  await follow('Retention');
+  await type('First did', 'event', 'signup');
+  await type('Came back and did', 'event', 'paid');
+  await shows(rows.locator('td:nth-child(-n+4)'), ['Mon, Mar 24', '1', '0%', '100%']);
 });

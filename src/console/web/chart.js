@@ -1,7 +1,16 @@
 // Line and bar charts. The plots stretch with the page; labels are HTML, so they keep their size.
+import { badge } from './components.js';
 import { div, h, svg } from './dom.js';
-import { compact, intervalLabel, number } from './format.js';
+import {
+  compact,
+  intervalLabel,
+  markedInterval,
+  number,
+  partialText,
+  shortened,
+} from './format.js';
 
+/** @typedef {import('./api.js').Json} Json */
 /**
  * @typedef {object} Series
  * @property {string} name
@@ -55,10 +64,10 @@ function scaleOf(values, least, whenEmpty) {
  * @param {Series[]} chart.series
  * @param {import('./dom.js').Content} chart.axis
  * @param {number} [chart.least] The least height of the scale.
- * @param {number} [chart.unfinished] The index of a point that is still growing. The line to it is dotted.
+ * @param {boolean[]} [chart.incomplete] For each x, whether its figures lack a part. The lines to such a point are dotted.
  * @param {(value: number) => string} [chart.format] For values that are not counts.
  */
-function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) {
+function plot({ xs, labels, series, axis, least = 0, incomplete = [], format }) {
   const all = series.flatMap(({ values }) => values).filter(Number.isFinite);
   const [high, middle, low] = scaleOf(all, least, format ? 1 : 2);
   const y = (/** @type {number} */ value) => (100 * (high - value)) / (high - low);
@@ -76,19 +85,23 @@ function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) 
       .join('');
 
   const lines = series.map(({ values, labels: earlier }, index) => {
-    const end = earlier || unfinished < 0 ? values.length : unfinished;
-    const finished = values.slice(0, end);
-    const filled = index === 0 && series.length <= 2 && end > 0 && finished.every(Number.isFinite);
+    const isDotted = (/** @type {number} */ at) => !earlier && incomplete[at];
+    const whole = values.map((value, at) => (isDotted(at) ? NaN : value));
+    const [first, last] = [whole.findIndex(Number.isFinite), whole.findLastIndex(Number.isFinite)];
+    const filled =
+      index === 0 &&
+      series.length <= 2 &&
+      first >= 0 &&
+      whole.slice(first, last).every(Number.isFinite);
+    const dotted = values.map((value, at) => ([at - 1, at, at + 1].some(isDotted) ? value : NaN));
+    const line = xs.length > 1 ? 'line' : 'line dot';
     return svg(
       'g',
       { class: style(index) },
-      filled && svg('path', { class: 'area', d: `${trace(finished)}V${y(0)}H${xs[0]}Z` }),
-      end > 0 && svg('path', { class: xs.length > 1 ? 'line' : 'line dot', d: trace(finished) }),
-      end < values.length &&
-        svg('path', {
-          class: end > 0 ? 'line unfinished' : 'line dot',
-          d: trace(values.map((value, at) => (at < end - 1 ? NaN : value))),
-        }),
+      filled && svg('path', { class: 'area', d: `${trace(whole)}V${y(0)}H${xs[first]}Z` }),
+      first >= 0 && svg('path', { class: line, d: trace(whole) }),
+      dotted.some(Number.isFinite) &&
+        svg('path', { class: xs.length > 1 ? 'line unfinished' : line, d: trace(dotted) }),
     );
   });
   /** Selects the line that is nearest to a click in a column. @param {number} at @param {MouseEvent} event */
@@ -143,7 +156,9 @@ function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) 
     series.length > 1 &&
       div(
         'legend',
-        series.map(({ name }, index) => h('span', { class: style(index) }, name)),
+        series.map(({ name }, index) =>
+          h('span', { class: style(index), title: name }, shortened(name)),
+        ),
       ),
   );
 }
@@ -167,11 +182,12 @@ export function lineChart({ times, series }) {
 
 /**
  * Counts for each interval of an analysis.
- * @param {string[]} starts @param {string} interval @param {Series[]} counts
+ * @param {Json[]} points @param {string} interval @param {Series[]} counts
  * @param {number} unfinished The index of the current interval, or -1. Later intervals without events are left blank.
  * @param {(value: number) => string} [format] For values that are not counts.
  */
-export function intervalChart(starts, interval, counts, unfinished, format) {
+export function intervalChart(points, interval, counts, unfinished, format) {
+  const starts = points.map(({ start }) => start);
   const series = counts.map((each) =>
     unfinished < 0
       ? each
@@ -198,12 +214,29 @@ export function intervalChart(starts, interval, counts, unfinished, format) {
           ),
         ],
   );
-  const labels = starts.map(
-    (start, at) => `${intervalLabel(start, interval)}${at === unfinished ? ' (so far)' : ''}`,
+  const labels = points.map(
+    (point, at) =>
+      `${markedInterval(point, interval)}${at === unfinished && !point.partial_days ? ' (so far)' : ''}`,
+  );
+  const incomplete = points.map(
+    (point, at) => Boolean(point.partial_days) || (unfinished >= 0 && at >= unfinished),
+  );
+  const cut = points.flatMap((point) =>
+    point.partial_days ? markedInterval(point, interval) : [],
   );
   const axis = svg('svg', { class: 'ticks', 'aria-hidden': 'true' }, ticks);
-  return div('tall', plot({ xs, labels, series, least: format ? 0 : 2, unfinished, axis, format }));
+  return div(
+    'tall',
+    plot({ xs, labels, series, least: format ? 0 : 2, incomplete, axis, format }),
+    cut.length > 0 && div('muted cut-intervals', `Cut by the period: ${cut.join(' and ')}.`),
+  );
 }
+
+/** An interval's name in a table, with a badge if the period cuts it. @param {Json} row @param {string} interval */
+export const intervalCell = ({ start, partial_days: days }, interval) => [
+  intervalLabel(start, interval),
+  days && [' ', badge(partialText(days))],
+];
 
 /** A small line without axes, whose last value is still growing. @param {string} name @param {number[]} values */
 export function sparkline(name, values) {
@@ -242,7 +275,7 @@ export function barChart(labels, { name, values }) {
     'div',
     { class: 'bars', role: 'img', 'aria-label': `Bar chart of ${name}` },
     sizes.flatMap((size, at) => [
-      h('span', {}, labels[at]),
+      shortened(labels[at]),
       bar(Math.abs(size) / range, (Math.min(0, size) - low) / range),
       h('span', {}, Number.isFinite(values[at]) ? compact(size) : '–'),
     ]),
@@ -260,7 +293,7 @@ function moveTooltip({ target, clientX, clientY }) {
     'div',
     { class: 'tooltip', 'aria-hidden': 'true' },
     h('strong', {}, title),
-    rows.map(([style, name, value]) => div(style, h('span', {}, name), h('strong', {}, value))),
+    rows.map(([style, name, value]) => div(style, shortened(name), h('strong', {}, value))),
   );
   document.body.append(tip);
   tip.style.left = `${Math.max(4, clientX > innerWidth / 2 ? clientX - tip.offsetWidth - 16 : clientX + 16)}px`;

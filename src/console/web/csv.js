@@ -3,6 +3,8 @@ import { button, download, named } from './components.js';
 import { routeParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
+/** @typedef {Json[] | (() => Promise<Json[]>)} Rows A function loads them on the click. */
+/** @typedef {[heading: string, value: (row: Json) => unknown]} CsvColumn A unit is in the heading, so that a figure stays a number. */
 
 const FORMULA = /^[\p{Cc} ]*[=+\-@]/u;
 const NUMERIC = /^(?!....-..-..)[" .$]*\d[\d" .,:/%+\-eE]*$/;
@@ -14,44 +16,56 @@ function cell(value) {
   return `"${FORMULA.test(value) || NUMERIC.test(value) ? "'" : ''}${text}"`;
 }
 
-/** A list of numbers gets a column for each, and other lists are left out. @param {Json} row @returns {Json} */
-const flatten = (row) =>
-  Object.fromEntries(
-    Object.entries(row).flatMap(([name, value]) =>
-      Array.isArray(value)
-        ? value.filter(Number.isFinite).map((each, at) => [`${name}_${at}`, each])
-        : [[name, value]],
-    ),
-  );
-
 /**
- * @param {string} name Of the file.
- * @param {Json[] | (() => Promise<Json[]>)} rows Or a function that loads them on the click.
- * @param {string} [label]
+ * @param {string} name @param {string} label @param {string[]} title The parts of the file's name.
+ * @param {() => Promise<unknown[][]>} load Gives the lines.
  */
-export function csvButton(name, rows, label = 'CSV') {
+function downloadButton(name, label, title, load) {
   /** @param {HTMLElement} target */
   async function save(target) {
-    const file = [
-      target.closest('article')?.dataset.report ?? routeParams().get('saved'),
-      `${name}.csv`,
-    ]
-      .filter(Boolean)
-      .join(' - ');
-    const flat = (Array.isArray(rows) ? rows : await rows()).map(flatten);
-    const columns = [...new Set(flat.flatMap(Object.keys))];
-    const lines = [columns, ...flat.map((row) => columns.map((column) => row[column]))];
+    const saved = target.closest('article')?.dataset.report ?? routeParams().get('saved');
+    const lines = (await load()).map((line) => `${line.map(cell).join()}\n`);
     download(
-      file,
-      new Blob(['\ufeff', ...lines.map((line) => `${line.map(cell).join()}\n`)], {
-        type: 'text/csv',
-      }),
+      `${[saved, ...title].filter(Boolean).join(' - ')}.csv`,
+      new Blob(['\ufeff', ...lines], { type: 'text/csv' }),
     );
   }
-  return (
-    (!Array.isArray(rows) || rows.length > 0) &&
-    Object.assign(named(`${name} CSV`, button(label, save, 'switch csv')), {
-      ariaLabel: `Download ${name} CSV`,
-    })
-  );
+  return Object.assign(named(`${name} CSV`, button(label, save, 'switch csv')), {
+    ariaLabel: `Download ${name} CSV`,
+  });
 }
+
+/** @param {Rows} rows */
+const loaded = async (rows) => (Array.isArray(rows) ? rows : rows());
+
+/** Downloads records with all their fields. @param {string} name Of the file. @param {Rows} rows @param {{ about?: string }} [file] What else its name says. */
+export const csvButton = (name, rows, { about = '' } = {}) =>
+  (!Array.isArray(rows) || rows.length > 0) &&
+  downloadButton(name, 'CSV', [name, about], async () => {
+    const records = await loaded(rows);
+    const columns = [...new Set(records.flatMap(Object.keys))];
+    return [columns, ...records.map((row) => columns.map((column) => row[column]))];
+  });
+
+/**
+ * Downloads a report's table or chart with the headings and names that the page shows.
+ * @param {object} file
+ * @param {string} file.name
+ * @param {string} [file.about] What the report counts, if its name does not say.
+ * @param {{ from: string, to: string }} file.period
+ * @param {string} [file.label]
+ * @param {CsvColumn[]} columns @param {Rows} rows
+ */
+export const reportCsv = (
+  { name, about = '', period: { from, to }, label = 'CSV' },
+  columns,
+  rows,
+) =>
+  downloadButton(name, label, [name, about, [...new Set([from, to])].join(' to ')], async () => [
+    columns.map(([heading]) => heading),
+    ...(await loaded(rows)).map((row) => columns.map(([, value]) => value(row))),
+  ]);
+
+/** The column that marks the intervals that the period cuts. @param {string} interval @returns {CsvColumn[]} */
+export const partialColumn = (interval) =>
+  ['week', 'month'].includes(interval) ? [['Partial days', (row) => row.partial_days]] : [];

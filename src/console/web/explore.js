@@ -5,6 +5,7 @@ import { SERIES_MAX, groupBy } from './chart.js';
 import { button, field, named, select } from './components.js';
 import { ask } from './dialog.js';
 import { div } from './dom.js';
+import { nameSelect } from './fields.js';
 import { profileLabel, profileNameField, valueLabel } from './filters.js';
 import { capitalize, count } from './format.js';
 import { intervalOf } from './period.js';
@@ -177,18 +178,15 @@ export const emptyCatalog = (signal, project) => ({
 export const choice = (label, ...args) => field(label, named(label, select(...args)));
 
 /**
- * A choice of names, which also offers a name that only the URL has.
- * @param {string} label @param {string[]} names @param {string | null} value
+ * A choice of names, which also offers a name that only the URL has, and takes a typed one.
+ * @param {string} label @param {'event' | 'property'} noun @param {string[]} names @param {string | null} value
  * @param {(value: string) => void} change @param {string} [none] The label for no name.
  */
-export function nameChoice(label, names, value, change, none) {
+export function nameChoice(label, noun, names, value, change, none) {
   const all = new Set([...(none ? [''] : []), ...names, ...(value ? [value] : [])]);
-  return choice(
-    label,
-    [...all].map((name) => [name, name || String(none)]),
-    value ?? '',
-    change,
-  );
+  /** @type {[string, string][]} */
+  const options = [...all].map((name) => [name, name || String(none)]);
+  return field(label, named(label, nameSelect(noun, options, value ?? '', change)));
 }
 
 /** @param {URLSearchParams} params @param {Update} update @param {string} interval */
@@ -220,7 +218,8 @@ export function breakdownChoice({ signal, project, labels }, params, update, own
     .filter((key) => params.has(key))
     .map((key) => `${key}=${params.get(key)}`)
     .find((value) => options.has(value));
-  const control = select([...options], current ?? '', (value, chosen) => {
+  /** @param {string} value @param {HTMLSelectElement} chosen */
+  function change(value, chosen) {
     const [key, name] = value.split(/=(.*)/s);
     if (value !== 'ask') return update(key ? { ...none, [key]: name } : none);
     chosen.value = current ?? '';
@@ -232,7 +231,11 @@ export function breakdownChoice({ signal, project, labels }, params, update, own
       },
       profileNameField(signal, project),
     );
-  });
+  }
+  // A viewer may use only the properties that are offered.
+  const control = isShared
+    ? select([...options], current ?? '', change)
+    : nameSelect('property', [...options], current ?? '', change, (name) => `breakdown=${name}`);
   return field('Break down by', named('breakdown', control));
 }
 
@@ -272,6 +275,12 @@ export const groupName = (value, whole, params) =>
 /** @param {Json[]} rows @returns {[string | null, Json[]][]} */
 export const groups = (rows) => groupBy(rows, ({ value }) => value);
 
+/** @param {string} measure @param {string} noun What the report counts. */
+export function measureName(measure, noun) {
+  if (measure === 'p75') return '75th percentile';
+  return measure === 'persons' ? `${noun}s` : measure;
+}
+
 /** Says so if the breakdown is cut. @param {Json} result @param {Json} request @param {Update} [update] */
 export const omitted = (
   { breakdown_values: total },
@@ -282,7 +291,7 @@ export const omitted = (
   !TIME_UNITS.has(breakdown) &&
   div(
     'muted',
-    `Showing the ${limit} largest of ${count(total, 'value')}, by ${accounts && measure === 'persons' ? 'accounts' : measure}. `,
+    `Showing the ${limit} largest of ${count(total, 'value')}, by ${measureName(measure, accounts ? 'account' : 'person')}. `,
     update &&
       limit < VALUES_MAX &&
       button('Show more', () => update({ limit: String(VALUES_MAX) }), 'link'),

@@ -1,4 +1,5 @@
 // Numbers, sizes and times as text.
+import { h } from './dom.js';
 
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
 
@@ -52,6 +53,17 @@ export function decodedPath(path) {
   }
 }
 
+/**
+ * One line that loses its middle if it is too long for its box, since paths often differ only at their end.
+ * @param {string} text
+ */
+export function shortened(text) {
+  // Two boxes would reverse a text that runs from right to left.
+  const isSplit = !/[\p{sc=Arabic}\p{sc=Hebrew}]/u.test(text);
+  const [, head = text, tail] = (isSplit && /^(.{10,}?)(\P{M}.{5,15})$/su.exec(text)) || [];
+  return h('span', { class: 'shortened' }, h('span', {}, head), tail && h('span', {}, tail));
+}
+
 /** Reads RFC 3339, or ClickHouse's form, which is in UTC. @param {string} text */
 export const parseTime = (text) => Date.parse(text.replace(/ (.*)/, 'T$1Z'));
 
@@ -71,8 +83,11 @@ export const asText = (value) => (typeof value === 'string' ? value : JSON.strin
 /** @param {unknown} error */
 export const errorText = (error) => (error instanceof Error ? error.message : String(error));
 
+/** The number that `percent` shows. @param {number} part @param {number} whole */
+export const percentOf = (part, whole) => (whole ? Number(((100 * part) / whole).toFixed(1)) : 0);
+
 /** @param {number} part @param {number} whole */
-export const percent = (part, whole) => `${whole ? Number(((100 * part) / whole).toFixed(1)) : 0}%`;
+export const percent = (part, whole) => `${percentOf(part, whole)}%`;
 
 /** A point in time, in the browser's time zone. @param {string} text */
 export const localTime = (text) =>
@@ -102,3 +117,13 @@ export function intervalLabel(start, interval, short) {
   if (short) return day;
   return interval === 'week' ? `Week of ${day}` : date({ day: 'numeric', weekday: 'short' });
 }
+
+/** @param {number} days Those that the period has of a week or month that it cuts. */
+export const partialText = (days) => `Partial: ${count(days, 'day')}`;
+
+/**
+ * An interval's name, which says so if the period cuts it.
+ * @param {import('./api.js').Json} point @param {string} interval
+ */
+export const markedInterval = ({ start, partial_days: days }, interval) =>
+  intervalLabel(start, interval) + (days ? ` (${partialText(days).toLowerCase()})` : '');

@@ -1,14 +1,14 @@
 // A funnel's result: its steps, the comparison of a breakdown's values, or conversion over time.
 import { nothingFound } from './analysis.js';
-import { bar, groupBy, intervalChart } from './chart.js';
-import { badge, card, table } from './components.js';
-import { csvButton } from './csv.js';
+import { bar, groupBy, intervalCell, intervalChart } from './chart.js';
+import { card, table } from './components.js';
+import { partialColumn, reportCsv } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
-import { TIME_UNITS, groupName, groups, nounOf, titleFor } from './explore.js';
+import { ORIGIN_LABELS, TIME_UNITS, groupName, groups, nounOf, titleFor } from './explore.js';
 import { describe, filtersIn } from './filters.js';
-import { capitalize, count, intervalLabel, number, percent, seconds } from './format.js';
-import { addDays, monthStart } from './period.js';
+import { capitalize, count, number, percent, percentOf, seconds } from './format.js';
+import { addDays, datesOf, monthStart } from './period.js';
 import { compareRates, intervalText, rateOf } from './rates.js';
 import { personList, personsButton } from './report_persons.js';
 
@@ -30,35 +30,32 @@ const endsOf = (steps) => ({
   open: steps.reduce((sum, { open }) => sum + open, 0),
 });
 
-/**
- * A step as the page shows it. The API's `dropped` includes the open, so this column has another name.
- * @param {Json} step
- */
-const csvRow = ({ value, step, event, persons, percent: rate, dropped, median_seconds, open }) => ({
-  value,
-  step,
-  event,
-  persons,
-  percent: rate,
-  dropped_off: dropped - open,
-  median_seconds,
-  open,
+/** @param {URLSearchParams} params @param {number} entered @returns {import('./csv.js').CsvColumn[]} */
+const stepColumns = (params, entered) => [
+  ['Step', ({ step }) => step],
+  ['Event', ({ event }) => event],
+  [`${capitalize(nounOf(params))}s`, ({ persons }) => persons],
+  ['Conversion (%)', ({ persons }) => percentOf(persons, entered)],
+  ['Dropped off', ({ dropped, open }) => dropped - open], // the API's `dropped` includes the open
+  ['Still open', ({ open }) => open],
+  ['Median time (s)', (step) => step.median_seconds],
+];
+
+/** @param {Context} context @param {string} name */
+const fileOf = ({ params, request }, name) => ({
+  name,
+  about: `${request.steps[0]} to ${request.steps.at(-1)}`,
+  period: datesOf(params),
 });
 
 /** @param {Context} context @param {string} text @param {number} persons @param {Json} row @param {keyof typeof LIST_TITLES} who */
-const stepButton = ({ catalog, params, request }, text, persons, { value, step, event }, who) =>
-  personsButton(request, text, persons, () =>
-    showDetails(
-      titleFor(`${LIST_TITLES[who]} step ${step}: ${event}`, value, params),
-      personList(catalog, 'funnel', {
-        ...request,
-        value,
-        step,
-        dropped: who === 'dropped',
-        open: who === 'open',
-      }),
-    ),
+function stepButton({ catalog, params, request }, text, persons, { value, step, event }, who) {
+  const title = titleFor(`${LIST_TITLES[who]} step ${step}: ${event}`, value, params);
+  const selection = { value, step, dropped: who === 'dropped', open: who === 'open' };
+  return personsButton(request, text, persons, () =>
+    showDetails(title, personList(catalog, 'funnel', { ...request, ...selection }, title)),
   );
+}
 
 /** Those who took the step before, but not this one. @param {Context} context @param {Json} row @param {number} before */
 function losses(context, row, before) {
@@ -121,7 +118,11 @@ function stepsCard(context, [value, steps]) {
   const note =
     `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, nounOf(params))}` +
     (open ? `. ${number(open)} can still convert.` : '');
-  const actions = csvButton(`funnel ${groupName(value, '', params)}`.trim(), steps.map(csvRow));
+  const actions = reportCsv(
+    fileOf(context, `funnel ${groupName(value, '', params)}`.trim()),
+    stepColumns(params, entered),
+    steps,
+  );
   return card(
     { title: groupName(value, `All ${nounOf(params)}s`, params), note, actions },
     h(
@@ -197,51 +198,62 @@ function openButtons(context, steps) {
 
 /** @param {Context} context @param {Funnel[]} funnels @param {string} unit */
 function timeCard(context, funnels, unit) {
-  const rows = funnels.map(([start, steps]) => ({ start, steps, ...endsOf(steps) }));
+  const rows = funnels.map(([start, steps]) => ({
+    start,
+    partial_days: steps[0].partial_days,
+    steps,
+    ...endsOf(steps),
+  }));
   const starts = startsBetween(String(rows[0].start), String(rows[rows.length - 1].start), unit);
   const charted = starts.map((day) => rows.find(({ start }) => start === day));
   const values = charted.map((row) => (row ? (100 * row.converted) / row.entered : NaN));
   const firstOpen = charted.findIndex((row) => row?.open);
   /** @param {number} persons @param {Json} step */
   const reached = (persons, step) => stepButton(context, number(persons), persons, step, 'reached');
+  /** @param {Json} row */
+  const certainty = ({ converted, entered }) =>
+    intervalText(rateOf(converted, entered, context.share));
+  const people = `${capitalize(nounOf(context.params))}s`;
+  /** @type {import('./csv.js').CsvColumn[]} */
+  const fileColumns = [
+    ['Started', ({ start }) => start],
+    ['Conversion (%)', ({ converted, entered }) => percentOf(converted, entered)],
+    ['95% interval', certainty],
+    [people, ({ entered }) => entered],
+    ['Converted', ({ converted }) => converted],
+    ['Still open', ({ open }) => open],
+    ...partialColumn(unit),
+  ];
+  const points = starts.map((start, at) => ({ start, partial_days: charted[at]?.partial_days }));
   /** @type {import('./components.js').Column[]} */
   const columns = [
-    [
-      'Started',
-      ({ start, steps: [{ partial_days: days }] }) => [
-        intervalLabel(start, unit),
-        ...(days === null ? [] : [' ', badge(`Partial: ${count(days, 'day')}`)]),
-      ],
-    ],
+    ['Started', (row) => intervalCell(row, unit)],
     ['Conversion', ({ converted, entered }) => percent(converted, entered), 'number'],
-    [
-      '95% interval',
-      ({ converted, entered }) => intervalText(rateOf(converted, entered, context.share)),
-      'number',
-    ],
-    [
-      `${capitalize(nounOf(context.params))}s`,
-      ({ entered, steps }) => reached(entered, steps[0]),
-      'number',
-    ],
+    ['95% interval', certainty, 'number'],
+    [people, ({ entered, steps }) => reached(entered, steps[0]), 'number'],
     ['Converted', ({ converted, steps }) => reached(converted, steps.at(-1)), 'number'],
     ['Still open', ({ steps }) => openButtons(context, steps), 'number'],
   ];
   return card(
     {
       title: `Conversion by ${unit}`,
-      note: `By the ${unit} of the first step.${firstOpen < 0 ? '' : ' Dotted rates can still rise.'}`,
-      actions: csvButton(
-        `funnel by ${unit}`,
-        funnels
-          .flatMap(([, steps]) => steps)
-          .map((step) => ({ ...csvRow(step), partial_days: step.partial_days })),
-      ),
+      note: `By the ${unit} of the first step.${firstOpen < 0 ? '' : ' The latest rates can still rise.'}`,
+      actions: reportCsv(fileOf(context, `funnel by ${unit}`), fileColumns, rows),
     },
-    intervalChart(starts, unit, [{ name: 'Conversion', values }], firstOpen, (rate) =>
+    intervalChart(points, unit, [{ name: 'Conversion', values }], firstOpen, (rate) =>
       percent(rate, 100),
     ),
     table(columns, rows),
+  );
+}
+
+/** A profile value and the first visit do not depend on a step. @param {Context} context */
+function breakdownCaption({ catalog, request: { breakdown, steps } }) {
+  if (!breakdown || breakdown.startsWith('$first_')) return null;
+  const label = ORIGIN_LABELS.get(breakdown) ?? catalog.labels.get(breakdown) ?? breakdown;
+  return div(
+    'muted',
+    `Broken down by “${label}” as it was in step 1, ${steps[0]}. Later steps count with any value.`,
   );
 }
 
@@ -253,7 +265,8 @@ export function funnelCards(catalog, result, params, request) {
   if (funnels.length === 0) return div('card', nothingFound());
   if (unit) return timeCard(context, funnels, unit);
   const cards = funnels.map((funnel) => stepsCard(context, funnel));
+  const caption = breakdownCaption(context);
   return funnels.length > 1
-    ? div('stack', comparisonCard(context, funnels), div('halves', cards))
-    : div('stack', cards);
+    ? div('stack', caption, comparisonCard(context, funnels), div('halves', cards))
+    : div('stack', caption, cards);
 }

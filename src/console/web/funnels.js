@@ -71,7 +71,7 @@ function stepEditor({ signal, project, names, labels, suggest }, params, update,
     );
   return div(
     'step',
-    nameChoice(`Step ${at + 1}`, names, steps[at], (name) =>
+    nameChoice(`Step ${at + 1}`, 'event', names, steps[at], (name) =>
       update({ step: steps.with(at, name) }),
     ),
     div(

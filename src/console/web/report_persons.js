@@ -27,8 +27,9 @@ function summary({ persons, persons_total: total, sample_share: share }) {
  * Loads in the background, until `signal` ends it.
  * @param {Pick<Catalog, 'signal' | 'project'>} catalog @param {string} kind
  * @param {Json} request The report's request, with the fields that select one of its numbers.
+ * @param {string} title Names that number in the file's name.
  */
-export function personList({ signal, project }, kind, request) {
+export function personList({ signal, project }, kind, request, title) {
   const region = div('stack person-list');
   const listing = {
     ...request,
@@ -57,7 +58,7 @@ export function personList({ signal, project }, kind, request) {
         div(
           'toolbar',
           div('muted', summary(result)),
-          found && csvButton(file, async () => (await load(CSV_MAX)).persons),
+          found && csvButton(file, async () => (await load(CSV_MAX)).persons, { about: title }),
         ),
         found && table(columns, result.persons),
       );

@@ -1,7 +1,8 @@
 // The retention report: how many persons of each cohort came back.
 import { nothingFound } from './analysis.js';
+import { intervalCell } from './chart.js';
 import { card, empty, table } from './components.js';
-import { csvButton } from './csv.js';
+import { partialColumn, reportCsv } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 import {
@@ -17,8 +18,8 @@ import {
   titleFor,
   withCatalog,
 } from './explore.js';
-import { capitalize, count, intervalLabel, number, percent } from './format.js';
-import { intervalOf } from './period.js';
+import { capitalize, count, intervalLabel, number, percent, percentOf } from './format.js';
+import { datesOf, intervalOf } from './period.js';
 import { personList, personsButton } from './report_persons.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -34,9 +35,10 @@ function cohortTable(catalog, [value, cohorts], params, request) {
   function showPersons(start, returned) {
     const part =
       returned === undefined ? 'the whole cohort' : `returned in ${interval} ${returned}`;
+    const title = titleFor(`${intervalLabel(start, interval)}: ${part}`, value, params);
     showDetails(
-      titleFor(`${intervalLabel(start, interval)}: ${part}`, value, params),
-      personList(catalog, 'retention', { ...request, value, start, returned }),
+      title,
+      personList(catalog, 'retention', { ...request, value, start, returned }, title),
     );
   }
   const width = Math.max(
@@ -50,14 +52,14 @@ function cohortTable(catalog, [value, cohorts], params, request) {
   /** @param {number} at @returns {import('./components.js').Column} */
   const column = (at) => [
     `${capitalize(interval)} ${at}`,
-    ({ start, persons, returned, ended }) =>
+    ({ start, persons, returned, ended, partial_days: days }) =>
       at < returned.length &&
       at <= ended &&
       h(
         'div',
         {
           class:
-            at === ended
+            at === ended || (at === 0 && days)
               ? 'running'
               : `heat-${Math.min(5, Math.ceil((4 * returned[at]) / persons / best))}`,
           title: `${count(returned[at], noun)}${at === ended ? ' so far' : ''}`,
@@ -68,23 +70,48 @@ function cohortTable(catalog, [value, cohorts], params, request) {
       ),
     'heat',
   ];
-  const running = cohorts.some(({ returned, ended }) => ended < returned.length);
+  const later = Array.from({ length: width }, (_, at) => at);
+  const isDashed = cohorts.some(
+    ({ returned, ended, partial_days: days }) => days || ended < returned.length,
+  );
   const note =
-    `Did ${event}, then ${returnEvent}. Grouped by their first ${interval} ${cohort === 'first_ever' ? 'ever' : 'in the period'}.` +
-    (running ? ` A dashed ${interval} is still running, or cut off by the period.` : '');
-  const actions = csvButton(`retention ${groupName(value, '', params)}`.trim(), cohorts);
+    `Grouped by the ${interval} in which they first did ${event} ${cohort === 'first_ever' ? 'ever' : 'in the period'}. ` +
+    `A cell is the share who did ${returnEvent} in that ${interval}.` +
+    (returnEvent === event ? '' : ` In ${interval} 0, it may have come first.`) +
+    (isDashed ? ` A dashed ${interval} is still running, or cut by the period.` : '');
+  /** @param {number} at @returns {import('./csv.js').CsvColumn} */
+  const fileColumn = (at) => [
+    `${capitalize(interval)} ${at} (%)`,
+    ({ persons, returned, ended }) =>
+      at < returned.length && at <= ended ? percentOf(returned[at], persons) : null,
+  ];
+  const actions = reportCsv(
+    {
+      name: `retention ${groupName(value, '', params)}`.trim(),
+      about: [...new Set([event, returnEvent])].join(' to '),
+      period: datesOf(params),
+    },
+    [
+      ['Cohort', ({ start }) => start],
+      [`${capitalize(noun)}s`, ({ persons }) => persons],
+      ...later.map(fileColumn),
+      [`Ended ${interval}s`, ({ ended }) => ended],
+      ...partialColumn(interval),
+    ],
+    cohorts,
+  );
   return card(
     { title: groupName(value, `All ${noun}s`, params), note, actions },
     table(
       [
-        ['Cohort', ({ start }) => intervalLabel(start, interval)],
+        ['Cohort', (row) => intervalCell(row, interval)],
         [
           `${capitalize(noun)}s`,
           ({ start, persons }) =>
             personsButton(request, number(persons), persons, () => showPersons(start)),
           'number',
         ],
-        ...Array.from({ length: width }, (_, at) => column(at)),
+        ...later.map(column),
       ],
       cohorts,
       'grid',
@@ -122,6 +149,7 @@ export const retentionTab = withCatalog((catalog) => ({
       'card builder',
       nameChoice(
         'First did',
+        'event',
         catalog.names,
         params.get('event'),
         (event) => update({ event }),
@@ -138,6 +166,7 @@ export const retentionTab = withCatalog((catalog) => ({
       ),
       nameChoice(
         'Came back and did',
+        'event',
         catalog.names,
         params.get('return'),
         (name) => update({ return: name }),

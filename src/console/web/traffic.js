@@ -2,7 +2,7 @@
 import { analysis, hintNote, noEventsYet, nothingFound } from './analysis.js';
 import { div } from './dom.js';
 import { intervalOf } from './period.js';
-import { trafficReport } from './reports.js';
+import { report, trafficReport } from './reports.js';
 import { compareFields, compareNote, comparePicker, earlierPeriod } from './traffic_compare.js';
 import { CARDS, EVENTS, LABELS, chosenList, listCard } from './traffic_lists.js';
 import { liveVisitors } from './traffic_live.js';
@@ -16,7 +16,7 @@ const ROWS_MAX = 100;
 /**
  * The report, and up to two more with the same lists. While an event is selected, `baseline` is the
  * one without that filter. With Compare, `earlier` is that of the other period.
- * @type {typeof import('./reports.js').report}
+ * @type {typeof report}
  */
 async function loadTraffic(project, _name, { lists, compare, ...request }, signal) {
   /** @param {Json} [changes] */
@@ -42,8 +42,32 @@ async function loadTraffic(project, _name, { lists, compare, ...request }, signa
   return { ...result, ...marks, previous, baseline, earlier, isYearBefore };
 }
 
-/** @param {Json} result @param {import('./traffic_lists.js').View} view @param {Element | null} neighbours */
-function render(result, view, neighbours) {
+/**
+ * A row has the same figures with its value as a further filter. A second `is` would replace the
+ * first, and the filter on events takes only one condition.
+ * @param {string} project @param {Json} request @param {Json} result @param {import('./traffic_lists.js').List} list
+ * @returns {import('./traffic_lists.js').RowRequest | undefined}
+ */
+function rowRequest(project, { compare, ...request }, result, [key, name]) {
+  const own = request.filters?.[name];
+  if (own && (own.is || name === 'event')) return undefined;
+  return (values, isEarlier, signal) =>
+    report(
+      project,
+      'traffic',
+      {
+        ...request,
+        ...(isEarlier && earlierPeriod(compare, result)),
+        filters: { ...request.filters, [name]: { ...own, is: values } },
+        limit: ROWS_MAX,
+        lists: [key],
+      },
+      signal,
+    );
+}
+
+/** @param {Json} result @param {import('./traffic_lists.js').View} view @param {ReturnType<ReturnType<typeof neighbourCards>>} onePage */
+function render(result, view, onePage) {
   const { current, previous, delivery } = result;
   const { project, params, update } = view;
   if (!delivery.last_success && !delivery.pending && !current.events && !previous.events) {
@@ -57,9 +81,9 @@ function render(result, view, neighbours) {
   return [
     compareNote(result, params),
     hasViews && current.events > 0 && hintNote(result),
-    overTime(result, params, update),
+    overTime(result, params, update, onePage?.pageTime),
     hasViews
-      ? div('halves', card(CARDS[0]), neighbours, CARDS.slice(1).map(card))
+      ? div('halves', card(CARDS[0]), onePage?.neighbours, CARDS.slice(1).map(card))
       : listCard(result, [EVENTS], { ...view, people: 'Persons' }),
   ];
 }
@@ -112,6 +136,7 @@ export function trafficTab(signal, project) {
             lists,
             current,
           ).then(({ responses }) => ({ ...responses[lists[0]], responses })),
+        rowRequest: (list) => rowRequest(project.id, request, result, list),
       };
       live.follow(result, view);
       return render(result, view, neighbourCard(result, view));

@@ -1,16 +1,20 @@
 // The dialog with all loaded rows of a traffic list, which can be sorted and searched.
 import { named } from './components.js';
-import { csvButton } from './csv.js';
+import { reportCsv } from './csv.js';
 import { showDetails, whileOpen } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { valueLabel } from './filters.js';
 import { count, number } from './format.js';
 import { redraw } from './redraw.js';
-import { headingCell, rankingTable } from './traffic_table.js';
+import { csvColumns, headingCell, rankingTable } from './traffic_table.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./traffic_table.js').Ranking} Ranking */
 /** @typedef {{ field: string, ascending: boolean }} Order */
+/**
+ * Figures that are loaded once the dialog is open. `load` changes the rows, and reports a failure in `note`.
+ * @typedef {{ note: Element, load: (signal: AbortSignal, draw: () => void) => Promise<void> }} Addition
+ */
 
 const COLLATOR = new Intl.Collator('en', { numeric: true });
 
@@ -30,12 +34,14 @@ function sorted(rows, filter, { field, ascending }) {
 }
 
 /**
- * Returns a signal that closing aborts, and a function that shows changed rows.
  * @param {string} title @param {Ranking} ranking
- * @param {number} total The length of the list before it was cut.
- * @param {import('./dom.js').Content[]} notes
+ * @param {object} about
+ * @param {{ from: string, to: string }} about.period
+ * @param {string | false} about.cut Says which rows are left out.
+ * @param {string} about.note
+ * @param {Addition[]} about.additions
  */
-export function openDetails(title, ranking, total, ...notes) {
+export function openDetails(title, ranking, { period, cut, note, additions }) {
   const { filter, rows } = ranking;
   /** @type {Order | undefined} */
   let order;
@@ -49,7 +55,12 @@ export function openDetails(title, ranking, total, ...notes) {
     autocapitalize: 'off',
     oninput: draw,
   });
-  const csv = csvButton(`${title.toLowerCase()} details`, async () => shown);
+  const file = { name: `${title.toLowerCase()} details`, period };
+  const csv = reportCsv(file, csvColumns(ranking), async () => {
+    await loaded;
+    closed.throwIfAborted();
+    return shown;
+  });
 
   /** @param {string} field */
   function sortBy(field) {
@@ -73,7 +84,7 @@ export function openDetails(title, ranking, total, ...notes) {
     );
     shown = order ? sorted(matches, filter, order) : matches;
     redraw(table, rankingTable(ranking, shown, sortingCell));
-    if (csv) csv.hidden = shown.length === 0;
+    csv.hidden = shown.length === 0;
     replace(found, `${text ? `${number(shown.length)} of ` : ''}${count(rows.length, 'row')}`);
   }
 
@@ -83,15 +94,13 @@ export function openDetails(title, ranking, total, ...notes) {
     div(
       'stack details',
       div('toolbar', search, found),
-      total > rows.length &&
-        div(
-          'muted',
-          `Only the top ${rows.length} of ${count(total, 'row')} are listed, sorted and searched. A filter finds the others.`,
-        ),
+      cut && div('muted', cut),
       table,
-      ...notes,
+      note && div('muted', note),
+      additions.map((addition) => addition.note),
     ),
     csv,
   );
-  return { closed: whileOpen(dialog), draw };
+  const closed = whileOpen(dialog);
+  const loaded = Promise.all(additions.map(({ load }) => load(closed, draw)));
 }

@@ -1,20 +1,27 @@
 // Traffic's cards. Each shows the top of one of its lists, with Details and CSV at its foot.
 import { isShared } from './api.js';
 import { button, card, empty, named } from './components.js';
-import { csvButton } from './csv.js';
+import { reportCsv } from './csv.js';
 import { div, h } from './dom.js';
 import { countriesNote, noCountries } from './enrichment.js';
-import { count, isFromSdk } from './format.js';
-import { CHANGE_COLUMN, withChanges } from './traffic_compare.js';
+import { count, isFromSdk, percentOf } from './format.js';
+import {
+  CARD_CHANGES,
+  DETAILED_CHANGES,
+  missingFigures,
+  visitorsColumn,
+  withChanges,
+} from './traffic_compare.js';
 import { openDetails } from './traffic_details.js';
-import { rankingTable } from './traffic_table.js';
+import { csvColumns, rankingTable } from './traffic_table.js';
 import { pageTimes } from './traffic_times.js';
-import { METRICS, metricText } from './traffic_totals.js';
+import { METRICS, metricInCsv, metricText } from './traffic_totals.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./traffic_table.js').Column} Column */
 /** @typedef {import('./traffic_table.js').Ranking} Ranking */
 /** @typedef {[key: string, filter: string, title: string, tab?: string]} List */
+/** @typedef {(values: string[], isEarlier: boolean, signal: AbortSignal) => Promise<Json>} RowRequest Gives a response whose list has only these rows. */
 /**
  * @typedef {object} View What the page shows.
  * @property {Json} project
@@ -22,6 +29,7 @@ import { METRICS, metricText } from './traffic_totals.js';
  * @property {import('./analysis.js').Update} update
  * @property {string} people What the first figure of a row counts.
  * @property {(lists: string[], signal: AbortSignal) => Promise<Json>} load Requests lists that are never approximate, for the same period and filters.
+ * @property {(list: List) => RowRequest | undefined} rowRequest Undefined if the page's filters cannot be narrowed to a list's rows.
  */
 
 const ROWS_SHOWN = 8;
@@ -77,23 +85,23 @@ const SESSION_COLUMNS = ['bounce_rate', 'session_seconds'].map((field) => ({
   field,
   heading: METRICS[field].label,
   cell: (row) => metricText(field, row[field]),
+  csv: metricInCsv(field),
 }));
 /** @type {Column} */
 const CONVERSION_COLUMN = {
   field: 'conversion_percent',
   heading: 'Conv.',
   cell: ({ conversion_percent: rate }) => (rate === null ? '–' : `${rate}%`),
+  csv: ['Conversion (%)', (row) => row.conversion_percent],
 };
 
 /** The list that a card shows. @param {List[]} lists @param {URLSearchParams} params */
 export const chosenList = (lists, params) =>
   lists.find(([key]) => key === params.get(lists[0][0])) ?? lists[0];
 
-/** A list's rows with their conversion rates, and a note that names the divisor. @param {Json} result @param {string} key */
-function withRates({ responses, baseline }, key) {
-  /** @type {Json[]} */
-  const rows = responses[key][key];
-  if (key !== 'events' && !baseline) return { rows, note: '' };
+/** How a list's rows get their conversion rates, if they have any, and a note that names the divisor. @param {Json} result @param {string} key */
+function conversionOf({ responses, baseline }, key) {
+  if (key !== 'events' && !baseline) return { addRates() {}, note: '' };
   const unfiltered = (baseline?.responses ?? responses)[key];
   const { persons } = unfiltered.current;
   /** A row beyond the baseline's limit has no rate. Two samples could give one above 100. @param {Json} row */
@@ -102,20 +110,12 @@ function withRates({ responses, baseline }, key) {
       key === 'events'
         ? persons
         : unfiltered[key].find((/** @type {Json} */ row) => row.value === value)?.visitors;
-    return visitors && whole ? Math.min(100, Number(((100 * visitors) / whole).toFixed(1))) : null;
+    return visitors && whole ? Math.min(100, percentOf(visitors, whole)) : null;
   }
   return {
-    // Programs read the CSV by position, so the rate comes before a row's other fields.
-    rows: rows.map(
-      ({ value, visitors, count, ...others }) =>
-        /** @type {Json} */ ({
-          value,
-          visitors,
-          count,
-          conversion_percent: rate({ value, visitors }),
-          ...others,
-        }),
-    ),
+    addRates(/** @type {Json[]} */ rows) {
+      for (const row of rows) row.conversion_percent = rate(row);
+    },
     note: `Conv. is the share of ${key === 'events' ? `the ${count(persons, 'person')} with any event` : 'all the row’s visitors who sent the event'}.`,
   };
 }
@@ -166,56 +166,92 @@ function foldedEvents(rows, { params, update }) {
   };
 }
 
-/** @param {Json} result @param {List} list @param {View} view */
-function rankingOf(result, [key, filter], { people, update }) {
-  const { rows: rated, note } = withRates(result, key);
-  const earlier = result.earlier?.responses[key];
-  const rows = earlier ? withChanges(rated, key, earlier) : rated;
+/**
+ * Its rows are copies, which the caller may change.
+ * @param {Json} result @param {List} list @param {View} view @param {Column[]} changes The columns that Compare adds.
+ */
+function rankingOf(result, [key, filter], { people, update }, changes) {
+  const [current, earlier] = [result.responses[key], result.earlier?.responses[key]];
+  const { addRates, note } = conversionOf(result, key);
+  /** @type {Json[]} */
+  const rows = earlier ? withChanges(current, earlier, key) : structuredClone(current[key]);
+  addRates(rows);
   const fromSdk = (/** @type {Json} */ { value }) => Number(key === 'events' && isFromSdk(value));
   /** @type {Column[]} */
   const columns = [
     { field: 'value', heading: LABELS.get(filter) ?? filter },
-    { field: 'visitors', heading: people },
-    ...(earlier ? [CHANGE_COLUMN] : []),
+    visitorsColumn('visitors', people),
+    ...(earlier ? changes : []),
     { field: 'count', heading: COUNTED[key] ?? 'Views' },
     ...(note ? [CONVERSION_COLUMN] : []),
   ];
-  return { filter, columns, rows: rows.toSorted((a, b) => fromSdk(a) - fromSdk(b)), update, note };
+  rows.sort((a, b) => fromSdk(a) - fromSdk(b));
+  return { ranking: { filter, columns, rows, update }, note, addRates };
 }
 
-/** @param {List} list @param {Ranking} ranking @param {number} total @param {string} note @param {View} view */
-function showListDetails([key, , title], ranking, total, note, view) {
-  const rows = ranking.rows.map((row) => ({ ...row }));
-  const times = key === 'pages' && pageTimes(rows, (signal) => view.load(['page_times'], signal));
-  const further = times ? [times.column] : SESSION_COLUMNS.filter(({ field }) => field in rows[0]);
-  const { closed, draw } = openDetails(
-    title,
-    { ...ranking, rows, columns: [...ranking.columns, ...further] },
-    total,
-    note && div('muted', note),
-    times && times.note,
+/** Says which rows Details lacks, if any. @param {string} key @param {Json} current @param {Json} [earlier] */
+function cutNote(key, current, earlier) {
+  const tops = [current, earlier].flatMap((response, at) =>
+    response && response.list_sizes[key] > response[key].length
+      ? `the top ${response[key].length} of ${count(response.list_sizes[key], at ? 'earlier row' : 'row')}`
+      : [],
   );
-  if (times) times.load(closed, draw);
+  return (
+    tops.length > 0 &&
+    `Only ${tops.join(' and ')} are listed, sorted and searched. A filter finds the others.`
+  );
+}
+
+/** @param {Json} result @param {List} list @param {View} view */
+function showListDetails(result, list, view) {
+  const [key, , title] = list;
+  const [current, earlier] = [result.responses[key], result.earlier?.responses[key]];
+  const { ranking, note, addRates } = rankingOf(result, list, view, DETAILED_CHANGES);
+  const { rows, columns } = ranking;
+  /** @type {import('./traffic_details.js').Addition[]} */
+  const additions = [];
+  if (earlier) {
+    const missing = missingFigures(rows, { current, earlier }, key, view.rowRequest(list));
+    additions.push({
+      note: missing.note,
+      load: (signal, draw) =>
+        missing.load(signal, () => {
+          addRates(rows);
+          draw();
+        }),
+    });
+  }
+  if (key === 'pages') {
+    const times = pageTimes(rows, (signal) => view.load(['page_times'], signal));
+    columns.push(times.column);
+    additions.push(times);
+  }
+  columns.push(...SESSION_COLUMNS.filter(({ field }) => field in rows[0]));
+  const cut = cutNote(key, current, earlier);
+  openDetails(title, ranking, { period: current.current, cut, note, additions });
 }
 
 /** @param {Json} result @param {List[]} lists @param {View} view @param {string | false} [remark] */
 export function listCard(result, lists, view, remark) {
   const list = chosenList(lists, view.params);
   const [key, , title] = list;
-  const { note, ...ranking } = rankingOf(result, list, view);
+  const { ranking, note } = rankingOf(result, list, view, CARD_CHANGES);
   const { rows } = ranking;
   const header = { title, actions: switches(lists, view) };
   if (rows.length === 0) return card(header, noRows(view.project, key));
 
-  const total = result.responses[key].list_sizes[key];
+  const { current: period, list_sizes: sizes, [key]: listed } = result.responses[key];
+  const total = sizes[key];
+  const lost = rows.filter(({ visitors, before }) => visitors === 0 && before > 0).length;
   const { shown, toggle } =
     key === 'events'
       ? foldedEvents(rows, view)
       : { shown: rows.slice(0, ROWS_SHOWN), toggle: null };
-  const details = () => showListDetails(list, ranking, total, note, view);
-  const cut = total > rows.length ? `; the CSV has the top ${rows.length}` : '';
+  const details = () => showListDetails(result, list, view);
+  const cut = total > listed.length ? `; the CSV has the top ${listed.length}` : '';
   const notes = [
     total > ROWS_SHOWN && `${count(total, 'row')}${cut}.`,
+    lost > 0 && rows.length > ROWS_SHOWN && `${count(lost, 'earlier row')} fell to zero.`,
     shown.length > 0 && note,
     key === 'countries' && countriesNote(view.project),
     remark,
@@ -236,7 +272,7 @@ export function listCard(result, lists, view, remark) {
       div(
         'row',
         named(`details of ${key}`, button('Details', details, 'switch')),
-        csvButton(title.toLowerCase(), rows),
+        reportCsv({ name: title.toLowerCase(), period }, csvColumns(ranking), rows),
       ),
     ),
   );

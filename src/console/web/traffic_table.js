@@ -4,12 +4,18 @@ import { named } from './components.js';
 import { closeDialog } from './dialog.js';
 import { h } from './dom.js';
 import { filterChange, valueLabel } from './filters.js';
-import { fitted } from './format.js';
+import { fitted, shortened } from './format.js';
 import { iconOf } from './icons.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./dom.js').Content} Content */
-/** @typedef {{ field: string, heading: string, cell?: (row: Json) => Content }} Column Without `cell`, it is a count. */
+/**
+ * @typedef {object} Column
+ * @property {string} field
+ * @property {string} heading
+ * @property {(row: Json) => Content} [cell] Without it, the field is a count.
+ * @property {import('./csv.js').CsvColumn} [csv] Without it, the file has the heading and the field.
+ */
 /**
  * @typedef {object} Ranking
  * @property {string} filter The filter that a click on a value sets.
@@ -21,6 +27,13 @@ import { iconOf } from './icons.js';
 /** @param {Column} column @param {number} index @param {Content} [content] */
 export const headingCell = ({ heading }, index, content = heading) =>
   h('th', { class: index > 0 && 'number' }, content);
+
+/** The table's columns in its file. @param {Ranking} ranking @returns {import('./csv.js').CsvColumn[]} */
+export const csvColumns = ({ filter, columns }) =>
+  columns.map(
+    ({ field, heading, csv }) =>
+      csv ?? [heading, (row) => (field === 'value' ? valueLabel(filter, row.value) : row[field])],
+  );
 
 /**
  * @param {Ranking} ranking @param {Json[]} shown Some of its rows.
@@ -43,9 +56,14 @@ export function rankingTable({ filter, columns, update }, shown, heading = headi
         `${columns[0].heading} ${value}`,
         h(
           'button',
-          { type: 'button', title: value, onclick: () => choose(value) },
+          {
+            type: 'button',
+            title: valueLabel(filter, value),
+            'aria-label': valueLabel(filter, value),
+            onclick: () => choose(value),
+          },
           iconOf(filter, value),
-          valueLabel(filter, value),
+          shortened(valueLabel(filter, value)),
         ),
       ),
     );
@@ -54,7 +72,7 @@ export function rankingTable({ filter, columns, update }, shown, heading = headi
     h(
       'td',
       { class: field === 'count' ? 'number muted' : 'number' },
-      cell ? cell(row) : fitted(row[field]),
+      cell ? cell(row) : row[field] === null ? '–' : fitted(row[field]),
     );
   const [, ...figures] = columns;
   const table = h(

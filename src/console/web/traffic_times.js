@@ -6,6 +6,12 @@ import { count, seconds } from './format.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
+/** @type {import('./csv.js').CsvColumn} */
+export const TIME_IN_CSV = [
+  'Time on page (s)',
+  (row) => (row.timed_views ? Math.round(row.seconds) : null),
+];
+
 const NOTE =
   'Time on page is the mean of the views that ended with a page leave or the session’s next view.';
 
@@ -48,6 +54,7 @@ export function pageTimes(rows, request) {
   const column = {
     field: 'seconds',
     heading: 'Time on page',
+    csv: TIME_IN_CSV,
     cell: (row) =>
       row.timed_views
         ? h('span', { title: `Mean of ${count(row.timed_views, 'view')}` }, seconds(row.seconds))

@@ -1,10 +1,19 @@
 // Traffic's totals, each with its change, and the chart of one of them.
 import { intervalChart } from './chart.js';
 import { named } from './components.js';
-import { csvButton } from './csv.js';
+import { partialColumn, reportCsv } from './csv.js';
 import { div, h } from './dom.js';
-import { compact, fitted, intervalLabel, number, seconds } from './format.js';
+import {
+  capitalize,
+  compact,
+  fitted,
+  intervalLabel,
+  markedInterval,
+  number,
+  seconds,
+} from './format.js';
 import { currentInterval, intervalOf } from './period.js';
+import { TIME_IN_CSV } from './traffic_times.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./analysis.js').Update} Update */
@@ -20,20 +29,33 @@ export const METRICS = {
   events: { label: 'Events' },
 };
 
+/** @type {Record<string, [unit: string, factor: number]>} */
+const CSV_UNITS = { bounce_rate: [' (%)', 100], session_seconds: [' (s)', 1] };
+
 /** @param {string} name @param {number | null} value */
 export const metricText = (name, value) =>
   value === null ? '–' : (METRICS[name].format ?? fitted)(value);
+
+/** @param {string} name @returns {import('./csv.js').CsvColumn} */
+export function metricInCsv(name) {
+  const [unit, factor] = CSV_UNITS[name] ?? ['', 1];
+  return [METRICS[name].label + unit, (row) => row[name] && Math.round(factor * row[name])];
+}
 
 /** @param {Json} period */
 const dates = ({ from, to }) =>
   [...new Set([from, to])].map((day) => intervalLabel(day, 'day', true)).join(' – ');
 
-/** @param {number} change @param {string} unit @param {boolean} [lessIsBetter] */
-export function signedChange(change, unit, lessIsBetter = false) {
+/** @param {number} change @param {string} unit @param {{ lessIsBetter?: boolean, isLeast?: boolean }} [kind] */
+export function signedChange(change, unit, { lessIsBetter = false, isLeast } = {}) {
   const [arrow, tone] = change
     ? [change > 0 ? '↑ ' : '↓ ', change > 0 === lessIsBetter ? 'bad' : 'good']
     : ['', 'neutral'];
-  return h('span', { class: `change ${tone}` }, `${arrow}${number(Math.abs(change))}${unit}`);
+  return h(
+    'span',
+    { class: `change ${tone}` },
+    `${arrow}${isLeast ? '≥' : ''}${number(Math.abs(change))}${unit}`,
+  );
 }
 
 /** A bounce rate changes by percentage points, and is better when it falls. @param {string} name @param {Json} result */
@@ -53,21 +75,64 @@ export function change(name, { current, previous }) {
       class: 'muted',
       title: `${(format ?? number)(before)} from ${previous.from} to ${previous.until ?? previous.to}`,
     },
-    signedChange(rounded, rate ? ' pt' : '%', rate),
+    signedChange(rounded, rate ? ' pt' : '%', { lessIsBetter: rate }),
     ` from ${(format ?? compact)(before)}`,
   );
 }
 
-/** @param {Json} result @param {URLSearchParams} params @param {Update} update */
-export function overTime(result, params, update) {
+/**
+ * @param {Json} result @param {URLSearchParams} params @param {string[]} metrics
+ * @param {import('./traffic_neighbours.js').PageTime} [pageTime]
+ */
+function downloads({ current, previous }, params, metrics, pageTime) {
+  const interval = intervalOf(params);
+  const periods = [
+    { name: 'Current', ...current },
+    { name: 'Earlier', ...previous },
+  ].slice(0, params.get('range') === 'all' ? 1 : 2);
+  const points = periods.flatMap(({ name, series }) =>
+    series.map((/** @type {Json} */ point) => ({ name, ...point })),
+  );
+  /** @param {string} heading @param {string} field @returns {import('./csv.js').CsvColumn} */
+  const column = (heading, field) => [heading, (row) => row[field]];
+  const figures = metrics.map(metricInCsv);
+  return div(
+    'row end downloads',
+    reportCsv(
+      { name: 'traffic chart', period: current, label: 'Chart CSV' },
+      [
+        column('Period', 'name'),
+        column(capitalize(interval), 'start'),
+        ...figures,
+        ...partialColumn(interval),
+      ],
+      points,
+    ),
+    reportCsv(
+      { name: 'traffic totals', period: current, label: 'Totals CSV' },
+      [
+        column('Period', 'name'),
+        column('First day', 'from'),
+        column('Last day', 'to'),
+        column('Counted until', 'until'),
+        ...figures,
+        ...(pageTime ? [TIME_IN_CSV] : []),
+      ],
+      async () => periods.with(0, { ...periods[0], ...(await pageTime?.figures()) }),
+    ),
+  );
+}
+
+/**
+ * @param {Json} result @param {URLSearchParams} params @param {Update} update
+ * @param {import('./traffic_neighbours.js').PageTime} [pageTime] That of the one selected page.
+ */
+export function overTime(result, params, update, pageTime) {
   const { current, previous } = result;
   const metrics =
     current.views || previous.views
       ? ['visitors', 'views', 'sessions', 'bounce_rate', 'session_seconds', 'events']
       : ['persons', 'events'];
-  const points = ['current', 'previous'].flatMap((name) =>
-    result[name].series.map((/** @type {Json} */ point) => ({ period: name, ...point })),
-  );
   const metric = metrics.find((name) => name === params.get('metric')) ?? metrics[0];
   const interval = intervalOf(params);
   /** @type {Json[][]} */
@@ -86,7 +151,7 @@ export function overTime(result, params, update) {
     {
       name: dates(previous) + year + until,
       values: before.map((point) => point[metric] ?? NaN),
-      labels: before.map(({ start }) => intervalLabel(start, interval)),
+      labels: before.map((point) => markedInterval(point, interval)),
     },
   ];
   return div(
@@ -113,18 +178,15 @@ export function overTime(result, params, update) {
           ),
         ),
       ),
+      pageTime?.element,
     ),
     intervalChart(
-      starts,
+      now,
       interval,
       series.slice(0, previous[metric] ? 2 : 1),
       result.earlier ? -1 : currentInterval(starts, params),
       METRICS[metric].format,
     ),
-    div(
-      'row end downloads',
-      csvButton('traffic chart', points, 'Chart CSV'),
-      csvButton('traffic totals', [current, previous], 'Totals CSV'),
-    ),
+    downloads(result, params, metrics, pageTime),
   );
 }

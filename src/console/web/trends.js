@@ -1,9 +1,9 @@
 // The trend report: a measure of events over time.
 import { nothingFound } from './analysis.js';
-import { anySignal } from './api.js';
+import { anySignal, isShared } from './api.js';
 import { SERIES_MAX, intervalChart } from './chart.js';
 import { button, card, named, table } from './components.js';
-import { csvButton } from './csv.js';
+import { partialColumn, reportCsv } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { errorButton } from './error_occurrences.js';
@@ -17,13 +17,15 @@ import {
   groupName,
   groups,
   intervalChoice,
+  measureName,
   nameChoice,
   nounOf,
+  titleFor,
   withCatalog,
 } from './explore.js';
 import { profileLabel } from './filters.js';
-import { capitalize, count, intervalLabel } from './format.js';
-import { currentInterval, intervalOf } from './period.js';
+import { capitalize, count, markedInterval } from './format.js';
+import { currentInterval, datesOf, intervalOf } from './period.js';
 import { listsPersons, personList, personsButton } from './report_persons.js';
 import { report } from './reports.js';
 import { exampleLabel, exampleLinks } from './trend_examples.js';
@@ -61,12 +63,6 @@ function figuresOf(property) {
   return UNITS.has(property) ? ['mean'] : ['sum', 'mean'];
 }
 
-/** @param {string} measure @param {URLSearchParams} params */
-function measureName(measure, params) {
-  if (measure === 'p75') return '75th percentile';
-  return measure === 'persons' ? `${nounOf(params)}s` : measure;
-}
-
 /** @param {string | null} value @param {URLSearchParams} params */
 const lineName = (value, params) =>
   groupName(value, eventsOf(params).join(', ') || 'All events', params);
@@ -98,13 +94,18 @@ function showPersons(catalog, result, params, request, selected) {
           count(row.events, 'event'),
           figuresOf(request.sum).map((name) => ` · ${name} ${withUnit(row[name], request.sum)}`),
         ),
-      personList({ ...catalog, signal }, 'trend', { ...request, value, start }),
+      personList(
+        { ...catalog, signal },
+        'trend',
+        { ...request, value, start },
+        [titleFor(lineName(null, params), value, params), start].filter(Boolean).join(' · '),
+      ),
     );
   }
   /** @type {[string, string][]} */
   const intervals = lines[0][1].map((point) => [
     point.start,
-    intervalLabel(point.start, request.interval),
+    markedInterval(point, request.interval),
   ]);
   show({});
   showDetails(`Persons: ${exampleLabel(params) ?? lineName(null, params)}`, [
@@ -135,18 +136,46 @@ function totalsWithRest({ totals, rest }) {
   return [...totals, { value: `(${count(values, 'other value')})`, persons: null, ...figures }];
 }
 
-/**
- * The charted measure is the first column, so that a phone shows it.
- * @param {Catalog} catalog @param {Json[]} rows @param {URLSearchParams} params @param {Json} request
- * @param {(row: Json) => unknown} open
- */
-function totalsTable(catalog, rows, params, request, open) {
+/** The charted measure is the first, so that a phone shows it. @param {Catalog} catalog @param {URLSearchParams} params */
+function columnsOf(catalog, params) {
   const { measure, sum } = measureOf(catalog, params);
   const property = params.get('profile') ?? params.get('breakdown') ?? 'Event';
   const heading = params.has('profile')
     ? profileLabel(property)
     : (ORIGIN_LABELS.get(property) ?? catalog.labels.get(property) ?? property);
-  const measures = new Set([measure, 'persons', 'events', ...figuresOf(sum)]);
+  return { heading, measures: [...new Set([measure, 'persons', 'events', ...figuresOf(sum)])] };
+}
+
+/** @param {Catalog} catalog @param {Json[]} points @param {Json[]} totals @param {URLSearchParams} params */
+function downloads(catalog, points, totals, params) {
+  const { heading, measures } = columnsOf(catalog, params);
+  const interval = intervalOf(params);
+  const file = { about: exampleLabel(params) ?? lineName(null, params), period: datesOf(params) };
+  /** @type {import('./csv.js').CsvColumn} */
+  const names = [heading, ({ value }) => lineName(value, params)];
+  /** @type {import('./csv.js').CsvColumn[]} */
+  const figures = measures.map((name) => [
+    capitalize(measureName(name, nounOf(params))),
+    (row) => row[name],
+  ]);
+  return div(
+    'row end list-foot',
+    reportCsv(
+      { ...file, name: 'trend chart', label: 'Chart CSV' },
+      [names, [capitalize(interval), ({ start }) => start], ...figures, ...partialColumn(interval)],
+      points,
+    ),
+    reportCsv({ ...file, name: 'trend totals', label: 'Totals CSV' }, [names, ...figures], totals),
+  );
+}
+
+/**
+ * @param {Catalog} catalog @param {Json[]} rows @param {URLSearchParams} params @param {Json} request
+ * @param {(row: Json) => unknown} open
+ */
+function totalsTable(catalog, rows, params, request, open) {
+  const { measure, sum } = measureOf(catalog, params);
+  const { heading, measures } = columnsOf(catalog, params);
   /** @param {Json} row @param {string} name */
   const figure = (row, name) => withUnit(row[name], OF_PROPERTY.includes(name) ? sum : '');
   /** @param {Json} row */
@@ -159,14 +188,14 @@ function totalsTable(catalog, rows, params, request, open) {
   }
   /** @param {string} name @returns {import('./components.js').Column} */
   const column = (name) => [
-    capitalize(measureName(name, params)),
+    capitalize(measureName(name, nounOf(params))),
     (row) =>
       [measure, 'persons'].includes(name)
         ? personsButton(request, figure(row, name), row.persons, () => open(row))
         : figure(row, name),
     'number',
   ];
-  return div('totals', table([[heading, ratedName], ...[...measures].map(column)], rows, 'grid'));
+  return div('totals', table([[heading, ratedName], ...measures.map(column)], rows, 'grid'));
 }
 
 /**
@@ -205,14 +234,16 @@ export function trendCards(catalog, result, params, request) {
   }));
   const rank = rankOf(catalog, params);
   const ranked =
-    rank === measure ? 'largest values' : `values with the most ${measureName(rank, params)}`;
+    rank === measure
+      ? 'largest values'
+      : `values with the most ${measureName(rank, nounOf(params))}`;
   const charted = result.totals.length > SERIES_MAX ? `, for the ${SERIES_MAX} ${ranked}` : '';
   const example = exampleLabel(params);
   const property = sum && !example ? ` of ${catalog.labels.get(sum) ?? sum}` : '';
-  const caption = `${capitalize(measureName(measure, params))}${property} per ${interval}${charted}`;
+  const caption = `${capitalize(measureName(measure, nounOf(params)))}${property} per ${interval}${charted}`;
   const isCount = ['events', 'persons', 'sum'].includes(measure) && !UNITS.has(sum ?? '');
   const chart = intervalChart(
-    starts,
+    lines[0].points,
     interval,
     series,
     currentInterval(starts, params),
@@ -226,16 +257,12 @@ export function trendCards(catalog, result, params, request) {
         note: example ? VITALS.get(sum ?? '')?.label : caption,
       },
       example ? [figures, h('header', { class: 'muted' }, caption), chart] : [chart, figures],
-      div(
-        'row end list-foot',
-        csvButton('trend chart', result.points, 'Chart CSV'),
-        csvButton('trend totals', totals, 'Totals CSV'),
-      ),
+      downloads(catalog, result.points, totals, params),
     ),
     result.not_numbers > 0 &&
       div(
         'muted',
-        `Left out because they are not numbers: ${count(result.not_numbers, 'value')} of ${sum}.`,
+        `Left out because they are not numbers: ${count(result.not_numbers, 'value')} of ${catalog.labels.get(sum ?? '') ?? sum}.`,
       ),
   ];
 }
@@ -263,11 +290,13 @@ function eventChoices({ names }, params, update) {
   const unused = names.filter((name) => !events.includes(name));
   const splits = events.length === 1 && !params.has('breakdown') && !params.has('profile');
   const next = unused.find((name) => !name.startsWith('$')) ?? unused[0];
-  const add = () => update({ event: [...events, next], ...(splits && { by: 'event' }) });
+  /** @param {string} name */
+  const add = (name) => update({ event: [...events, name], ...(splits && { by: 'event' }) });
   return [
     (events.length ? events : ['']).map((event, at, all) =>
       nameChoice(
         at ? `Event ${at + 1}` : 'Event',
+        'event',
         names.filter((name) => name === event || !events.includes(name)),
         event,
         (name) => update({ event: all.with(at, name) }),
@@ -276,8 +305,12 @@ function eventChoices({ names }, params, update) {
     ),
     events.length > 0 &&
       events.length < EVENTS_MAX &&
-      unused.length > 0 &&
-      named('add', button('Add event', add)),
+      (next
+        ? named(
+            'add',
+            button('Add event', () => add(next)),
+          )
+        : nameChoice(`Event ${events.length + 1}`, 'event', [], '', add, 'None')),
   ].flat();
 }
 
@@ -296,19 +329,30 @@ export const trendsTab = withCatalog((catalog) => ({
     rank_by: rankOf(catalog, params),
   }),
   controls(params, update) {
-    const { measure, sum } = measureOf(catalog, params);
+    const { measure: charted, sum } = measureOf(catalog, params);
     const numbers = catalog.numbers(eventsOf(params));
-    const measures = ['events', 'persons', ...(sum || numbers.length ? OF_PROPERTY : [])];
+    // The catalog may lack the property, which is then typed after the measure is chosen.
+    const ofProperty = isShared ? [] : OF_PROPERTY;
+    const measure = ofProperty.find((name) => name === params.get('count')) ?? charted;
+    const measures = ['events', 'persons', ...ofProperty];
     return div(
       'card builder',
       eventChoices(catalog, params, update),
       choice(
         'Measure',
-        measures.map((name) => [name, capitalize(measureName(name, params))]),
+        measures.map((name) => [name, capitalize(measureName(name, nounOf(params)))]),
         measure,
         (value) => update({ count: value, rank: '' }),
       ),
-      sum && nameChoice('Of property', numbers, sum, (of) => update({ of })),
+      ofProperty.includes(measure) &&
+        nameChoice(
+          'Of property',
+          'property',
+          numbers,
+          sum ?? '',
+          (of) => update({ of }),
+          sum ? '' : 'Choose one',
+        ),
       intervalChoice(params, update),
       breakdownChoice(catalog, params, update, [['by=event', 'Event name']]),
       countChoice(catalog, params, update),
