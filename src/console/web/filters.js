@@ -5,7 +5,7 @@ import { field, isFromData, select, textField } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { OTHER, listOf, visibleName, withNamesShown } from './fields.js';
-import { decodedPath } from './format.js';
+import { decodedPath, shortened } from './format.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /**
@@ -183,7 +183,7 @@ export const chip = (text, remove) =>
       'aria-label': `Remove filter: ${text}`,
       onclick: remove,
     },
-    h('span', {}, text),
+    shortened(text),
   );
 
 /** @param {Filter[]} filters @param {Labels} labels @param {import('./analysis.js').Update} update */
