@@ -63,6 +63,7 @@ const PHRASES = [
     ' (if it is in the profile, filter by “Profile value…”)',
   ],
   [/exactly as the project's catalog lists them/, 'exactly as they were sent'],
+  [/; exact counts everyone$/, '; “Count exactly” counts everyone'],
 ];
 
 /** @param {string} message */
