@@ -46,11 +46,32 @@ static size_t count_numbers(const struct field *columns, struct slice rows)
     return most;
 }
 
-/* Without a row, writes the heading. */
-static void put_line(struct buf *csv, const struct field *columns, size_t numbers,
-                     const struct slice *row)
+static bool any_row_has(struct slice rows, const char *name)
 {
-    for (const struct field *f = columns; f->name != NULL; f++) {
+    struct json_iter it = json_iter_array(rows);
+
+    for (struct slice row, value; json_next_element(&it, &row);) {
+        if (json_member(row, slice_cstr(name), &value)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Optional fields come last, and have a column only if a row has them. */
+static const struct field *end_of(const struct field *columns, struct slice rows)
+{
+    while (columns->name != NULL && (!columns->optional || any_row_has(rows, columns->name))) {
+        columns++;
+    }
+    return columns;
+}
+
+/* Without a row, writes the heading. */
+static void put_line(struct buf *csv, const struct field *columns, const struct field *end,
+                     size_t numbers, const struct slice *row)
+{
+    for (const struct field *f = columns; f != end; f++) {
         struct slice value;
 
         if (row == NULL || !json_member(*row, slice_cstr(f->name), &value)) {
@@ -82,12 +103,13 @@ int report_csv_print(const struct command *c, const struct report_table *table, 
 {
     struct json_iter it = json_iter_array(buf_slice(&table->rows));
     size_t numbers = count_numbers(table->columns, buf_slice(&table->rows));
+    const struct field *end = end_of(table->columns, buf_slice(&table->rows));
     struct buf csv = {0}, safe = {0};
     int code = EXIT_DONE;
 
-    put_line(&csv, table->columns, numbers, NULL);
+    put_line(&csv, table->columns, end, numbers, NULL);
     for (struct slice row; json_next_element(&it, &row);) {
-        put_line(&csv, table->columns, numbers, &row);
+        put_line(&csv, table->columns, end, numbers, &row);
     }
     if (spreadsheet) {
         spreadsheet_from_csv(&safe, buf_slice(&csv));

@@ -266,7 +266,7 @@ test('Compare’s Details has what was lost and gained, for one further request'
   await page.route(TRAFFIC, (route) => route.fulfill({ status: 503, json: { message: 'the engine is starting' } }), { times: 1 });
   await click('Details', card('Pages'));
   await shows(cellsOf(2), ['/new', '1', '< 2', '–', '–', '1', '1m 0s']);
-  await press(button('Try again'));
+  await click('Try again');
   await shows(cellsOf(2), ['/new', '1', '0', '↑ 1', 'New', '1', '1m 0s']);
   assert.deepEqual([bodies().at(-1).from, bodies().at(-1).filters], ['2024-03-25', { page: { is: ['/docs', '/new'] } }]);
 });
@@ -485,7 +485,7 @@ test('a week that the period cuts is marked in charts, tables and files', async 
 });
 
 test('the interval stays with another period, unless there would be too many', async () => {
-  await arrive('projects/news/retention?days=28&interval=week');
+  await arrive('projects/news/retention?days=28&to=2025-03-30&interval=week');
   await see('Cohort');
   await follow('Trends');
   await choose('Interval', 'Hour');

@@ -235,7 +235,7 @@ export function intervalChart(points, interval, counts, unfinished, format) {
 /** An interval's name in a table, with a badge if the period cuts it. @param {Json} row @param {string} interval */
 export const intervalCell = ({ start, partial_days: days }, interval) => [
   intervalLabel(start, interval),
-  days && [' ', badge(partialText(days))],
+  ...(days ? [' ', badge(partialText(days))] : []),
 ];
 
 /** A small line without axes, whose last value is still growing. @param {string} name @param {number[]} values */

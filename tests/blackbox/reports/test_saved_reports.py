@@ -143,6 +143,19 @@ def test_a_range_gives_the_result_of_its_dates_in_the_time_zone(site, zone, hour
 
 
 @pytest.mark.costly
+@pytest.mark.parametrize("kind, table", [("traffic", "current"), ("trend", "points"), ("retention", "cohorts")])
+def test_a_cut_week_is_marked_in_text_and_csv(site, kind, table):
+    def last_column(last_day, *flags):
+        words = ["analyze", kind, site.name, "--from", "2025-03-24", "--to", last_day, "--interval", "week"]
+        lines = site.server.cli(*words, "--table", table, *flags, check=0).stdout.splitlines()
+        return [line.replace(",", " ").split()[-1] for line in lines]
+
+    assert last_column("2025-03-26") == ["PARTIAL_DAYS", "3"]
+    assert last_column("2025-03-26", "--format", "csv") == ['"partial_days"', "3"]
+    assert "partial" not in (last_column("2025-03-30")[0] + last_column("2025-03-30", "--format", "csv")[0]).lower()
+
+
+@pytest.mark.costly
 def test_tables_as_csv(site):
     def table(name, *flags):
         text = site.server.cli("saved-report", "run", site.name, name, "--format=spreadsheet", *flags, check=0).stdout
