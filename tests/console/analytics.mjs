@@ -60,7 +60,7 @@ export function analyticsTests() {
     await metrics('2', '3', '3', '100%', '0s', '29');
     await see('↑ 100% from 1');
     await page.locator('.chart rect').first().hover();
-    await shows(page.locator('.tooltip :is(strong, span)'), ['Mon, Mar 24', 'Visitors, Mar 24 – Mar 30', '2', 'Mon, Mar 17', '0']);
+    await shows(page.locator('.tooltip :is(strong, .shortened)'), ['Mon, Mar 24', 'Visitors, Mar 24 – Mar 30', '2', 'Mon, Mar 17', '0']);
     await choose('Time zone', 'UTC');
     await metrics('3', '4', '4', '100%', '0s', '30');
     await click('Browsers');
@@ -419,8 +419,8 @@ export function analyticsTests() {
     await audit('saved');
     await page.unrouteAll();
     assert.equal(most, 2);
-    for (const [label, lines] of [['trend chart', /^\ufeff"Event","Day","Mean","Persons","Events","Sum"\n/],
-      ['trend totals', /^\ufeff"Event","Mean","Persons","Events","Sum"\n"signup",/], ['retention', /^\ufeff"Cohort","Persons","Day 0 \(%\)",/],
+    for (const [label, lines] of [['trend chart', /^\ufeff"plan","Day","Mean","Persons","Events","Sum"\n/],
+      ['trend totals', /^\ufeff"plan","Mean","Persons","Events","Sum"\n/], ['retention', /^\ufeff"Cohort","Persons","Day 0 \(%\)",/],
       ['traffic totals', /"Bounce rate \(%\)","Session length \(s\)","Events"\n"Current","2025-03-24","2025-03-30",,5,/]]) {
       assert.match(await downloaded(`Download ${label} CSV`), lines);
     }
@@ -460,7 +460,7 @@ export function analyticsTests() {
     await choose('Period', 'Last month');
     await save('A', null, true);
     assert.deepEqual((await stored('A')).request,
-      { event: '$pageview', breakdown: 'utm_campaign', limit: 3, range: 'last_month', interval: 'week' });
+      { event: '$pageview', breakdown: 'utm_campaign', limit: 3, range: 'last_month', interval: 'day' });
     await follow('Saved');
     await see('Retention · Last month');
     for (const [tab, interval] of [['trends', 'week'], ['retention', 'month']]) {

@@ -121,7 +121,7 @@ export function exampleTests() {
     await see('Report saved');
     await follow('Saved');
     await page.locator('.made time').waitFor();
-    await shows(page.locator('.legend span'), ['/', '/rare']);
+    await shows(page.locator('.legend > span'), ['/', '/rare']);
     await shows(column(2), ['29%', '100%']);
     await follow('How far they read');
     await page.waitForURL(/trends\?saved=/);

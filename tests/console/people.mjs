@@ -79,7 +79,7 @@ export function peopleTests() {
     await click('Show more');
     await see('Showing the 100 largest of 111 values, by sum');
     await shows(rows.last().locator('td'), ['(11 other values)', '110', '–', '11', '10']);
-    assert.equal((await lines('trend totals')).reduce((sum, line) => sum + Number(line.split(',')[3]), 0), 6100);
+    assert.equal((await lines('trend totals')).reduce((sum, line) => sum + Number(line.split(',')[1]), 0), 6100);
     assert.equal((await lines('trend chart')).length, 8 * 7);
     await open(`projects/team/trends?event=invited&${WEEK}`);
     await choose('Break down by', 'Campaign of the session');

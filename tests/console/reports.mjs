@@ -216,7 +216,7 @@ test('typing chooses an option, and a dialog gives the focus back', async () => 
 
 test('compared events keep their colours, and Refresh offers a new event', async () => {
   await arrive(`projects/site/trends?event=opened&event=missing&event=order&by=event&${WEEK}`);
-  const legend = () => page.locator('.legend span').evaluateAll((all) => all.map((each) => `${each.textContent} ${each.className}`));
+  const legend = () => page.locator('.legend > span').evaluateAll((all) => all.map((each) => `${each.textContent} ${each.className}`));
   await shows(page.locator('.totals td:first-child'), ['order', 'opened']);
   assert.deepEqual(await legend(), ['opened series-0', 'order series-2']);
   await choose('Measure', 'Persons');
