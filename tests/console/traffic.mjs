@@ -538,6 +538,8 @@ test('a name that the catalog lacks can be typed', async () => {
   await see('100% converted: 1 of 1');
   await type('Break down by', 'property', 'plan');
   await see('Broken down by “plan” as it was in step 1, signup.');
+  await see('break down by “Profile value…”');
+  assert.equal(await page.getByText('Check the spelling').count(), 0);
   await audit('funnel-caption');
   await follow('Retention');
   await type('First did', 'event', 'signup');

@@ -94,7 +94,8 @@ static const struct field rest[] = {
     FIELD(NUMBER, "sum", "As in totals", .nullable = true),
     FIELD(NUMBER, "mean", "As in totals", .nullable = true),
     {0}};
-static const struct field point[] = {VALUE_FIELD, START_FIELD, COUNT_FIELDS, PARTIAL_DAYS_FIELD, {0}};
+static const struct field point[] = {
+    VALUE_FIELD, START_FIELD, COUNT_FIELDS, PARTIAL_DAYS_FIELD, {0}};
 static const struct field total[] = {
     VALUE_FIELD, COUNT_FIELDS,
     FIELD(TIME, "first_seen", "With the breakdown $error, the time of the first counted event",

@@ -301,6 +301,9 @@ export const omitted = (
 export const titleFor = (title, value, params) =>
   value === null ? title : `${title} · ${groupName(value, '', params)}`;
 
+/** An event that the catalog lacks can still count, so only a hint about names is a reason to doubt it. @param {Json} result */
+const doubtsNames = ({ hint }) => isShared || hint?.includes('names must be');
+
 /** Explains an empty result whose link names events that the catalog lacks. @param {Catalog} catalog @param {URLSearchParams} params */
 const unknownEvents = ({ names }, params) =>
   [...new Set(['event', 'return', 'step'].flatMap((key) => params.getAll(key)))]
@@ -330,7 +333,7 @@ export const withCatalog =
       },
       render: (result, params, update, request) =>
         [
-          hintNote(result, unknownEvents(catalog, params)),
+          hintNote(result, doubtsNames(result) ? unknownEvents(catalog, params) : []),
           view.render(result, params, update, request),
           omitted(result, request, update),
         ].flat(),

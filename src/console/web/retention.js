@@ -76,7 +76,7 @@ function cohortTable(catalog, [value, cohorts], params, request) {
   );
   const note =
     `Grouped by the ${interval} in which they first did ${event} ${cohort === 'first_ever' ? 'ever' : 'in the period'}. ` +
-    `A cell is the share who did ${returnEvent} in that ${interval}.` +
+    `A cell is the share who did ${returnEvent} in its column’s ${interval}.` +
     (returnEvent === event ? '' : ` In ${interval} 0, it may have come first.`) +
     (isDashed ? ` A dashed ${interval} is still running, or cut by the period.` : '');
   /** @param {number} at @returns {import('./csv.js').CsvColumn} */
