@@ -374,7 +374,11 @@ export function analyticsTests() {
   test('the last result stays, marked as loading, until the next arrives', async () => {
     await follow('Saved');
     await see('No saved reports');
-    await page.evaluate(async () => (await import(new URL('memory.js', document.querySelector('script').src))).forgetAll());
+    await page.evaluate(() => {
+      const { now } = Date;
+      Date.now = () => now() + 60000; // the reports expire, but not their last picture
+      window.resetClock = () => (Date.now = now);
+    });
     const held = Promise.withResolvers();
     await page.route(/traffic$/, (route) => held.promise.then(() => route.continue()));
     await follow('Traffic');
@@ -385,6 +389,7 @@ export function analyticsTests() {
     await visitors('5');
     assert.equal(await page.locator('.loading').count(), 0);
     await page.unrouteAll();
+    await page.evaluate(() => void window.resetClock());
   });
 
   test('reports are saved, shown as charts, opened and deleted', async () => {

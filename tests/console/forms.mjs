@@ -178,6 +178,8 @@ test('a payload is shown, searched and downloaded as it is stored', async () => 
   await page.getByLabel('Record key').fill('1001 ');
   await click('Filter');
   await shows(rows.locator('.preview'), ['7', payload]);
+  // A long search sends spaces to keep the connection open.
+  await page.route(/last=250/, async (route) => route.fulfill({ body: `  ${await (await route.fetch()).text()}` }), { times: 1 });
   assert.equal(await downloaded('Download history NDJSON'), await server.cli('replay', '--record-key', '1001'));
   assert((await downloaded('Download history CSV')).includes(payload.replaceAll('"', '""')));
   await audit('history-downloads');

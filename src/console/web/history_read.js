@@ -67,6 +67,7 @@ async function readEvents(query, signal) {
   const records = (await response.text())
     .split('\n')
     .slice(0, -1)
+    .map((line) => line.trimStart()) // the server sends spaces during a long search
     .map((line) => ({ ...JSON.parse(line), line }));
   const end = records.pop();
   if (end?.type !== 'page') throw new Error(inWords(end?.message ?? 'The response was truncated.'));
