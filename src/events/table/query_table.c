@@ -133,7 +133,7 @@ static const char *verify(struct script *s, struct request *request)
         return "a property column differs from the events' properties; run tallyman query-table "
                "rebuild";
     }
-    if (session_check_differs(s, request->db, SESSION_CHECKSUM)) {
+    if (session_check_differs(s, request->db, SESSION_CHECKSUM, (char[PROJECT_NAME_MAX + 1]){0})) {
         return "the session table differs from the events; run tallyman query-table rebuild";
     }
     return NULL;

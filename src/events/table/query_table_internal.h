@@ -222,16 +222,22 @@ void query_table_conclude_columns(struct script *s);
 /* One step towards a current session table. True if more steps follow. */
 bool session_table_update(struct script *s, bool has_view);
 enum session_measure { SESSION_COUNT, SESSION_CHECKSUM };
-/* True if the rows `scope` differ from the events in this measure. */
-bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure);
+/* True if the rows `scope` differ from the events in this measure. `project` is then the first one
+ * that does, in the order of their names. */
+bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure,
+                           char project[PROJECT_NAME_MAX + 1]);
+/* session_table_clear for the projects that `scope` selects, or all if it is NULL. */
+void session_table_clear_projects(struct script *s, const struct buf *scope);
 
 /* ---- session_check.c ---- */
 /* Appends a condition for the rows that no running deletion covers. True if one is running. */
 bool session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *condition);
-/* session_table_differs for the projects that no running deletion covers. Inserts wait while a
- * difference is confirmed. Needs the lock `maintenance`. */
-bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure);
-/* Empties the session table if it has missed a direct change to events_v2. */
+/* session_table_differs for the projects after `project` that no running deletion covers. Inserts
+ * wait while a difference is confirmed. Needs the lock `maintenance`. */
+bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure,
+                           char project[PROJECT_NAME_MAX + 1]);
+/* Empties the session table, or one project's share of it, if it has missed a direct change to
+ * events_v2. */
 void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes);
 
 #endif

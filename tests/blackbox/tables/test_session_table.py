@@ -424,6 +424,33 @@ def test_an_operator_s_changes_reach_the_reports(engine, unseen):
 
 @pytest.mark.costly
 @pytest.mark.parametrize("engine", engines(slow))
+def test_an_operator_s_change_to_one_project_keeps_the_sessions_of_the_others(engine):
+    with serving(engine, "--query-table", "on", env=EAGER) as server:
+        first, middle, last = sites = sorted((Site(server) for _ in range(3)), key=lambda site: site.name)
+        server.allow_queries()
+        for site in sites:
+            site.send(view("ann", 100, "/a"), view("bob", 100, "/b"), view("cy", 100, "/c"))
+
+        def alter(change, changed, pages):
+            server.settle()
+            first.sql(f"ALTER TABLE {TABLE} {change} SETTINGS mutations_sync = 1")
+            wait_for(lambda: server.settle() or listed(changed.report(), "pages") == pages)
+            server.settle()
+            server.cli("query-table", "verify", check=0)
+
+        server.settle()
+        kept = [stored_versions(site) for site in (first, last)]
+        alter(f"DELETE WHERE project = '{middle.name}' AND distinct_id = 'bob'", middle, {"/a": 1, "/c": 1})
+        assert [stored_versions(site) for site in (first, last)] == kept
+        assert [stored_events(site) for site in sites] == [3, 2, 3]
+        # Only a checksum shows this change, and the first difference must not end the search.
+        alter("UPDATE properties = '{\"$pathname\":\"/d\"}' WHERE distinct_id = 'cy'", last, {"/a": 1, "/b": 1, "/d": 1})
+        assert listed(middle.report(), "pages") == {"/a": 1, "/d": 1}
+        assert [stored_events(site) for site in sites] == [3, 2, 3]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("engine", engines(slow))
 @pytest.mark.parametrize("change", ["correction", "deletion"])
 def test_a_change_made_while_the_clock_was_ahead_reaches_the_reports(engine, change):
     """Each start also runs the retention, which covers a stored part: that of an event with a wrong date."""

@@ -259,9 +259,19 @@ static bool find_table(struct script *s)
                            "'" EVENTS_DATABASE "' AND name = '" SESSIONS_TABLE "'") != 0;
 }
 
+void session_table_drop_projects(struct script *s, const struct buf *scope)
+{
+    struct build b = {.s = s};
+
+    drop_repair_table(&b);
+    while (next_partition(&b, "{{next partition to drop}}", scope)) {
+        run_on_partition(&b, "{{drop partition}}");
+    }
+}
+
 /* A reader that began earlier notices the new count. One that begins meanwhile cannot, so it must
  * keep away from the table. */
-void session_table_clear(struct script *s)
+void session_table_clear_projects(struct script *s, const struct buf *scope)
 {
     struct query_table *t = table_of(s);
 
@@ -272,9 +282,14 @@ void session_table_clear(struct script *s)
     t->sessions.round_ns = 0;
     t->sessions.done_ns = 0;
     if (find_table(s)) {
-        drop_repair_table(&(struct build){.s = s});
-        script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
-                      " SETTINGS max_table_size_to_drop = 0");
+        if (scope == NULL) {
+            drop_repair_table(&(struct build){.s = s});
+            script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
+                          " SETTINGS max_table_size_to_drop = 0");
+        } else if (script_lock(s, &t->copying)) {
+            session_table_drop_projects(s, scope);
+            script_unlock(&t->copying);
+        }
         if (s->failed) { /* the statement may still take effect */
             t->sessions.suspect = true;
         }
@@ -282,14 +297,9 @@ void session_table_clear(struct script *s)
     t->sessions.clearings_in_progress--;
 }
 
-void session_table_drop_projects(struct script *s, const struct buf *scope)
+void session_table_clear(struct script *s)
 {
-    struct build b = {.s = s};
-
-    drop_repair_table(&b);
-    while (next_partition(&b, "{{next partition to drop}}", scope)) {
-        run_on_partition(&b, "{{drop partition}}");
-    }
+    session_table_clear_projects(s, NULL);
 }
 
 static void create(struct script *s)
@@ -444,10 +454,10 @@ int session_table_repair(struct job *job, const struct buf *scope, bool expired,
     return script_error(s, "cannot update the session table: ", e);
 }
 
-bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure)
+bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure,
+                           char project[PROJECT_NAME_MAX + 1])
 {
     const char *statement = measure == SESSION_COUNT ? "{{count}}" : "{{checksum}}";
-    char project[PROJECT_NAME_MAX + 1];
     struct build b = {.s = s};
     struct buf projects = {0};
     bool differs = false;
@@ -460,7 +470,7 @@ bool session_table_differs(struct script *s, const struct buf *scope, enum sessi
     }
     for (struct slice rows = buf_slice(&projects), row;
          !differs && !s->failed && statement_next_row(&rows, &row);) {
-        if (!json_member_text(row, SLICE("project"), project, sizeof project)) {
+        if (!json_member_text(row, SLICE("project"), project, PROJECT_NAME_MAX + 1)) {
             continue; /* only rows inserted by hand can have such a name */
         }
         session_plan_read(s, &b.plan, project, NULL, NULL);

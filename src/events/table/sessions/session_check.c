@@ -46,29 +46,56 @@ static bool is_deleting(struct script *s, struct sqlite3 *db)
     return any;
 }
 
-static bool differs_once(struct script *s, struct sqlite3 *db, enum session_measure measure)
+/* Compares the projects whose names stand in this relation to `project`. */
+static bool differs_once(struct script *s, struct sqlite3 *db, enum session_measure measure,
+                         const char *relation, char project[PROJECT_NAME_MAX + 1])
 {
     struct buf scope = {0};
 
-    buf_put_cstr(&scope, "project NOT IN (SELECT project FROM " EVENTS_DATABASE "." SESSIONS_TABLE
-                         " WHERE NOT (");
+    buf_printf(&scope, "project %s ", relation);
+    statement_put_string(&scope, slice_cstr(project));
+    buf_put_cstr(&scope, " AND project NOT IN (SELECT project FROM " EVENTS_DATABASE
+                         "." SESSIONS_TABLE " WHERE NOT (");
     session_check_put_kept(s, db, &scope);
     buf_put_cstr(&scope, "))");
-    bool differs = session_table_differs(s, &scope, measure);
+    bool differs = session_table_differs(s, &scope, measure, project);
     buf_free(&scope);
     return differs;
 }
 
 /* The second comparison rules out an insert or a deletion that began during the first. */
-bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure)
+bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure,
+                           char project[PROJECT_NAME_MAX + 1])
 {
-    if (!differs_once(s, db, measure) ||
-        !script_hold_inserts(s, TABLE_NAME ", " EVENTS_DATABASE "." SESSIONS_TABLE)) {
+    bool differs = false;
+
+    while (!differs && differs_once(s, db, measure, ">", project) &&
+           script_hold_inserts(s, TABLE_NAME ", " EVENTS_DATABASE "." SESSIONS_TABLE)) {
+        differs = differs_once(s, db, measure, "=", project);
+        script_release_inserts(s);
+    }
+    return differs;
+}
+
+/* Undoing an import changes one project, and the others keep their sessions. A change to two, such
+ * as a dropped partition, has probably reached all, whose reports must not wait for their turn. */
+static bool clear_changed(struct script *s, struct sqlite3 *db, enum session_measure measure)
+{
+    char project[PROJECT_NAME_MAX + 1] = "";
+    struct buf scope = {0};
+
+    if (!session_check_differs(s, db, measure, project)) {
         return false;
     }
-    bool differs = differs_once(s, db, measure);
-    script_release_inserts(s);
-    return differs;
+    log_line(LOG_INFO, "query-table", "events were changed directly; rebuilding sessions");
+    buf_put_cstr(&scope, "project = ");
+    statement_put_string(&scope, slice_cstr(project));
+    session_table_clear_projects(s, &scope);
+    buf_free(&scope);
+    if (session_check_differs(s, db, measure, project)) {
+        session_table_clear(s);
+    }
+    return true;
 }
 
 /* The comparison and the rebuild can read any replica. Each runs mutations in order, so one that
@@ -115,9 +142,7 @@ void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes)
     }
     if (w->exists && (again || !before.known || mutated || shrunk)) {
         w->check_again = is_deleting(s, db);
-        if (session_check_differs(s, db, w->needs_checksum ? SESSION_CHECKSUM : SESSION_COUNT)) {
-            log_line(LOG_INFO, "query-table", "events were changed directly; rebuilding sessions");
-            session_table_clear(s);
+        if (clear_changed(s, db, w->needs_checksum ? SESSION_CHECKSUM : SESSION_COUNT)) {
             w->next_count_ns = 0;
         } else {
             w->next_count_ns = start_ns + (os_clock_mono_ns() - start_ns) * COUNT_REST;

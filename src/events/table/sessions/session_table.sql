@@ -146,9 +146,11 @@ SELECT project AS value FROM tallyman.sessions_v1 WHERE project > {{project}} AN
 GROUP BY project ORDER BY project LIMIT 1
 
 -- Parts of another edition are never read, and are not damage.
--- name: projects to verify
+-- name: comparable projects
 SELECT DISTINCT project FROM tallyman.sessions_v1 WHERE project != '' AND ({{scope}})
   AND project NOT IN (SELECT project FROM tallyman.sessions_v1 WHERE is_state = 1 AND first_id != {{edition}})
+-- name: projects to verify
+{{comparable projects}} ORDER BY project
 
 -- Counts all projects at once. A pending change could cancel out a difference, so its project is listed too.
 -- name: projects to count
@@ -156,7 +158,7 @@ WITH states AS (
   SELECT project, argMax(received_at, version) AS stored_until, argMax(checked_ms, version) AS checked,
     argMax(last_id, version) AS block, notEmpty(argMax(stale_hours, version)) AS in_repair
   FROM tallyman.sessions_v1 WHERE is_state = 1 GROUP BY project)
-{{projects to verify}} AND project IN (
+{{comparable projects}} AND project IN (
   SELECT project FROM (
     SELECT project, toInt64(sum(part_size)) AS events FROM tallyman.sessions_v1 WHERE is_state = 0 GROUP BY project
     UNION ALL
@@ -176,6 +178,7 @@ WITH states AS (
   WHERE received_at < stored_until AND inserted_at >= checked AND (is_local OR last_block > block)
   UNION ALL
   SELECT project FROM states WHERE in_repair)
+ORDER BY project
 SETTINGS final = 0, {{in the background}}, do_not_merge_across_partitions_select_final = 1{{no condition cache}}
 
 -- Where the next stretch of {{range}} ends, how many events it has, and where its later slices begin. While events
