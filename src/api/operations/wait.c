@@ -71,6 +71,7 @@ struct wait {
     const char *project; /* "" for all */
     uint64_t began_ns, deadline_ns, retry_ns;
     struct sink_status sink;
+    struct store_reader *reader; /* kept between slices, because opening it parses the schema */
     bool marked, ready, drained, done, expired, blocked, lost;
     int64_t marks[BACKLOGS], counts[BACKLOGS];
     uint64_t drained_ns;             /* when the backlogs were drained */
@@ -202,30 +203,28 @@ static void poll_slice(void *ctx, struct http_body *body)
     struct call *call = ctx;
     struct wait *w = call->state;
     uint64_t until_ns = os_clock_mono_ns() + SLICE_NS;
-    struct store_reader *reader = NULL;
-    int r = store_reader_open(call->m->data, &reader, &w->failure);
+    int r = w->reader != NULL ? 0 : store_reader_open(call->m->data, &w->reader, &w->failure);
 
     (void)body;
     if (r == 0 && !w->marked) {
-        r = take_marks(call, store_reader_db(reader), &w->failure);
+        r = take_marks(call, store_reader_db(w->reader), &w->failure);
     }
     if (r == 0 && !w->ready) {
         probe_engine(call);
     }
     while (r == 0 && !w->done && os_clock_mono_ns() < until_ns) {
-        r = check(call, store_reader_db(reader), &w->failure);
+        r = check(call, store_reader_db(w->reader), &w->failure);
         (void)os_poll(NULL, 0, w->done ? 0 : pause_ms(w));
     }
     w->blocked = is_blocked(w);
     if (r == 0 && !w->done && (w->blocked || os_clock_mono_ns() >= w->deadline_ns)) {
         w->expired = true;
-        r = check(call, store_reader_db(reader), &w->failure);
+        r = check(call, store_reader_db(w->reader), &w->failure);
     }
     if (r == 0 && (w->done || w->expired)) {
-        r = delivered_find_loss(store_reader_db(reader), w->project, w->loss, &w->failure);
+        r = delivered_find_loss(store_reader_db(w->reader), w->project, w->loss, &w->failure);
     }
     w->failure.code = r;
-    store_reader_close(reader);
 }
 
 /* ---- on the event loop ---- */
@@ -366,6 +365,7 @@ static void after_slice(void *ctx, struct http_request *carrier)
         r = describe_failure(call, &e);
     }
     if (r != CALL_PENDING) {
+        store_reader_close(w->reader);
         call_resume(call, r, &e);
     }
 }
