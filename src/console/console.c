@@ -46,6 +46,7 @@
     X(pipeline_forms, js) \
     X(pipelines, js) \
     X(problems, js) \
+    X(project_files, js) \
     X(project_list, js) \
     X(project_tabs, js) \
     X(project_visitors, js) \

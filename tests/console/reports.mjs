@@ -313,7 +313,7 @@ test('the list of projects loads the visitors of visible rows, one at a time', a
     requests = [];
     await follow('Projects');
   };
-  await wait(599);
+  await wait(59);
   await reopen();
   await shows(cell('a3'), ['–']);
   assert.deepEqual(requests.map(projectOf), ['fresh', 'a2', 'a3'], 'only a failure and weeks without views are repeated');

@@ -63,7 +63,8 @@ after(() => Promise.all([browser.close(), server.stop()]));
 test('Traffic opens with one report, which also gives Manage its counts', async () => {
   await arrive(`projects/shop?${WEEK}`);
   await visitors(3);
-  const manage = page.getByRole('link', { name: 'Manage 1 rejected' });
+  const manage = page.getByRole('link', { name: 'Manage' });
+  await page.getByRole('link', { name: '1 rejected' }).waitFor();
   await press(manage);
   await see('Connect an SDK');
   assert.deepEqual(requests.slice(0, 4).map((request) => request.url().split('/').pop()), ['session', 'projects', 'traffic', 'projects']);
@@ -73,7 +74,8 @@ test('Traffic opens with one report, which also gives Manage its counts', async 
   await see('distinct_id is missing');
   for (const name of ['Setup', 'Keys', 'Pipelines', 'Files', 'Rejected', 'Quarantine']) {
     await arrive(`projects/shop/${name.toLowerCase()}`);
-    await shows(page.locator('.tabs [aria-current]'), ['Manage1 rejected', name]);
+    await shows(page.locator('.tabs [aria-current]'), ['Manage', name]);
+    await shows(page.locator('.tabs .badge'), ['1 rejected']);
   }
   await audit('manage');
 });

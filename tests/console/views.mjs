@@ -124,7 +124,7 @@ test('the overview names problems and leads to their remedies', async () => {
 
 test('quarantined events are corrected, deleted and retried', async () => {
   await see('user-1', rows);
-  await see('3 quarantined', page.getByRole('link', { name: /^Manage/ }));
+  await see('3 quarantined', page.getByRole('navigation', { name: 'Project' }));
   await audit('quarantine');
   await click('Correct');
   const editor = page.getByLabel('Event as JSON');
@@ -217,8 +217,8 @@ test('a parked file is retried, and has a receipt', async () => {
   await click('Set destination');
   await page.getByLabel('Existing directory').fill('relative');
   await click('Save destination');
-  await dialog.getByRole('alert').waitFor();
-  await page.getByLabel('Existing directory').fill(`${work}/out`);
+  await see(/^Directory: it must be an absolute path/, dialog.getByRole('alert'));
+  await page.getByLabel('Existing directory').fill(`${work}/out `);
   await audit('destination');
   await click('Save destination');
   await see(`${work}/out`);

@@ -9,6 +9,15 @@ import { routeParams } from './route.js';
 const FORMULA = /^[\p{Cc} ]*[=+\-@]/u;
 const NUMERIC = /^(?!....-..-..)[" .$]*\d[\d" .,:/%+\-eE]*$/;
 
+/** @param {string} name Of the file, without its extension. @param {unknown[][]} lines */
+export const downloadCsv = (name, lines) =>
+  download(
+    `${name}.csv`,
+    new Blob(['\ufeff', ...lines.map((line) => `${line.map(cell).join()}\n`)], {
+      type: 'text/csv',
+    }),
+  );
+
 /** Quotes do not stop a spreadsheet from interpreting text, but an apostrophe does. @param {unknown} value */
 function cell(value) {
   if (typeof value !== 'string') return String(value ?? '');
@@ -24,11 +33,7 @@ function downloadButton(name, label, title, load) {
   /** @param {HTMLElement} target */
   async function save(target) {
     const saved = target.closest('article')?.dataset.report ?? routeParams().get('saved');
-    const lines = (await load()).map((line) => `${line.map(cell).join()}\n`);
-    download(
-      `${[saved, ...title].filter(Boolean).join(' - ')}.csv`,
-      new Blob(['\ufeff', ...lines], { type: 'text/csv' }),
-    );
+    downloadCsv([saved, ...title].filter(Boolean).join(' - '), await load());
   }
   return Object.assign(named(`${name} CSV`, button(label, save, 'switch csv')), {
     ariaLabel: `Download ${name} CSV`,

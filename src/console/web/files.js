@@ -26,6 +26,7 @@ import { div, h } from './dom.js';
 import { bytes, count, number, relative } from './format.js';
 import { PAGE_ROWS, live, pagedTable, postButton } from './live.js';
 import { concernsFiles, problemList } from './problems.js';
+import { waitingFiles } from './project_files.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {{ state: string, project: string, name: string }} Filter */
@@ -299,7 +300,7 @@ function searchForm(filter, restart) {
     placeholder: 'File name or object ID',
   });
   function find() {
-    const text = input.value.trim();
+    const text = input.value;
     const id = /^(?:receipt:)?([0-9a-f]{32})$/.exec(text)?.[1];
     filter.name = id ? '' : text;
     restart();
@@ -308,13 +309,35 @@ function searchForm(filter, restart) {
   return form('row', find, input, h('button', {}, 'Find'));
 }
 
+/** @param {string} state @param {(state: string) => void} change */
+const stateChoice = (state, change) =>
+  field(
+    'State',
+    select(
+      [
+        ['', 'All'],
+        ...Object.entries(STATES).map(
+          ([key, [label]]) => /** @type {[string, string]} */ ([key, label]),
+        ),
+      ],
+      state,
+      change,
+    ),
+  );
+
 /** @type {import('./projects.js').Tab} */
 export function filesTab(signal, project) {
   const filter = { state: '', project: project.id, name: '' };
-  const list = can('deliveries:read') && deliveries(signal, filter);
+  if (!can('deliveries:read')) return destinationCard(project);
+  const list = deliveries(signal, filter);
+  const states = stateChoice('', (state) => {
+    filter.state = state;
+    list.restart();
+  });
   return [
+    project.artifacts && waitingFiles(signal, project.id),
     destinationCard(project),
-    list && card({ title: 'Deliveries', actions: searchForm(filter, list.restart) }, list),
+    card({ title: 'Deliveries', actions: [states, searchForm(filter, list.restart)] }, list),
   ];
 }
 
@@ -326,34 +349,27 @@ export async function filesView(signal, [state = '']) {
   );
   const filter = { state, project: '', name: '' };
   const list = deliveries(signal, filter);
-  /** @param {'state' | 'project'} name @param {[string, string][]} options */
-  const chooser = (name, options) =>
-    select([['', 'All'], ...options], filter[name], (value) => {
-      filter[name] = value;
-      history.replaceState(null, '', `#/files/${filter.state}`);
-      list.restart();
-    });
+  /** @param {Partial<Filter>} change */
+  function choose(change) {
+    Object.assign(filter, change);
+    history.replaceState(null, '', `#/files/${filter.state}`);
+    list.restart();
+  }
+  /** @type {[string, string][]} */
+  const names = projects.map(({ id }) => [id, id]);
+  const own = projects.some(({ id }) => id === caller.project) && caller.project;
   return [
     pageHeader('Files', 'From upload to verified delivery.', searchForm(filter, list.restart)),
-    can('instance:admin') && summary(signal),
+    can('instance:admin') ? summary(signal) : own && waitingFiles(signal, own),
     card(
       {
         title: 'Deliveries',
         actions: [
           field(
             'Project',
-            chooser(
-              'project',
-              projects.map((project) => [project.id, project.id]),
-            ),
+            select([['', 'All'], ...names], '', (project) => choose({ project })),
           ),
-          field(
-            'State',
-            chooser(
-              'state',
-              Object.entries(STATES).map(([key, [label]]) => [key, label]),
-            ),
-          ),
+          stateChoice(state, (chosen) => choose({ state: chosen })),
         ],
       },
       list,

@@ -14,7 +14,9 @@ import {
 } from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { div, h } from './dom.js';
+import { listField, listOf, nameChips } from './fields.js';
 import { pageOf, pagedTable } from './live.js';
+import { pipelineTitle } from './pipelines.js';
 
 /** @type {Record<string, string>} */
 const KINDS = {
@@ -42,6 +44,7 @@ const HISTORY_SCOPES = {
   'history:write': 'Append to the history, and retire sources',
 };
 
+const PIPELINES_MAX = 1000;
 const ANALYST_SCOPES = ['events:read', 'query:read', 'reports:write', 'deliveries:read'];
 
 /** @param {string} path */
@@ -49,7 +52,10 @@ function createKey(path) {
   const sources = h(
     'div',
     { hidden: true },
-    textField('History sources (empty for all)', 'sources', { placeholder: 'crm, billing' }),
+    listField('History sources (empty for all)', 'sources', {
+      placeholder: 'crm, billing',
+      rows: 1,
+    }),
   );
   function showSources() {
     sources.hidden = scopes.hidden || !scopes.querySelector('[value^="history:"]:checked');
@@ -81,12 +87,12 @@ function createKey(path) {
     const analyst = kind.value === 'analyst';
     const secret = analyst || kind.value === 'service';
     const chosen = analyst ? ANALYST_SCOPES : data.getAll('scope');
-    const names = sources.hidden ? '' : String(data.get('sources')).trim();
+    const names = sources.hidden ? [] : listOf(data.get('sources'));
     const { token } = await post(path, {
       kind: secret ? 'service' : kind.value,
       name: data.get('name'),
       scopes: secret ? chosen : undefined,
-      sources: names ? names.split(/[\s,]+/).filter(Boolean) : undefined,
+      sources: names.length > 0 ? names : undefined,
     });
     showDetails('Key created', [
       secret && h('p', {}, 'Copy it now. It is not shown again.'),
@@ -147,9 +153,25 @@ export function createLink(project) {
   );
 }
 
-/** @param {string} path @param {import('./api.js').Json} key */
-function revokeKey(path, key) {
-  const action = () => api(`${path}/${key.id}`, { method: 'DELETE' });
+/**
+ * The names of the webhooks and exports that use a key's rights. They know the key only by its name.
+ * @param {string} project @param {import('./api.js').Json} key @returns {Promise<string[]>}
+ */
+async function pipelinesOf(project, { name, scopes }) {
+  if (!scopes.includes('project:manage') && !scopes.includes('instance:admin')) return [];
+  /** @type {import('./api.js').Json[]} */
+  const pipelines = (
+    await api(`${projectPath(project)}/pipelines`, { query: { limit: PIPELINES_MAX } })
+  ).pipelines;
+  return pipelines
+    .filter(({ creator, reason }) => creator === name && reason !== 'grant_revoked')
+    .map(pipelineTitle);
+}
+
+/** @param {string} project @param {import('./api.js').Json} key */
+async function revokeKey(project, key) {
+  const action = () => api(`${projectPath(project)}/keys/${key.id}`, { method: 'DELETE' });
+  const pausing = await pipelinesOf(project, key);
   ask(
     { title: `Revoke “${key.name}”?`, confirm: 'Revoke key', destructive: true, action },
     h(
@@ -157,6 +179,14 @@ function revokeKey(path, key) {
       {},
       `${isLink(key) ? 'The link stops working' : 'Requests that use this key fail from now on'}. This cannot be undone.`,
     ),
+    pausing.length > 0 && [
+      h(
+        'p',
+        {},
+        'These webhooks and exports use its rights. They pause until someone resumes them on the Pipelines tab:',
+      ),
+      div('', nameChips(pausing)),
+    ],
   );
 }
 
@@ -182,7 +212,7 @@ export function keysTab(signal, { id }) {
           (key) =>
             key.revoked_at
               ? badge('Revoked')
-              : button('Revoke', () => revokeKey(path, key), 'danger'),
+              : button('Revoke', () => revokeKey(id, key), 'danger'),
           'actions',
         ],
       ],

@@ -7,12 +7,15 @@ const FIELDS = new Map(
     access_key_id: 'The access key ID',
     batch_max: 'Items per request',
     contains: 'The text to search for',
+    credentials_file: 'The file with the keys',
     every: 'Interval',
     exclude: 'The exclusions',
+    identifier: 'Folder or item',
     names: 'The list of names',
     page_groups: 'The page groups',
     prefix: 'Folder',
     record_key: 'The record key',
+    retention: 'The time to keep local copies',
     secret_access_key: 'The secret access key',
     sources: 'The list of history sources',
     sql: 'The query',
@@ -23,6 +26,13 @@ const FIELDS = new Map(
 
 /** Whole phrases only, since a message can quote the user's own names. @type {[RegExp, string][]} */
 const PHRASES = [
+  [/^artifacts\.identifier: it or remote_name must/, 'identifier: it must'],
+  [/^artifacts\.(?=\w+: )/, ''],
+  [/^(\w+): the sink internet_archive /, '$1: the Internet Archive '],
+  [/^(\w+): the sink s3 /, '$1: an S3 bucket '],
+  [/ and, in identifier, (?=\{\{)/, ' and '],
+  [/; null keeps the files forever$/, '; leave it empty to keep them'],
+  [/^a service key needs scopes$/, 'tick at least one scope'],
   [/^pattern (\d+) of page_groups/, 'pattern $1'],
   [
     /^write a host in lower case.*/,

@@ -1,26 +1,44 @@
 // A project's pipelines with their lag, and one pipeline with its dead letters.
-import { api, post, projectPath } from './api.js';
+import { api, can, post, projectPath } from './api.js';
 import { badge, button, card, code, empty, facts, link, time, toast } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
+import { nameChips } from './fields.js';
 import { capitalize, duration, number } from './format.js';
 import { PAGE_ROWS, live, pagedTable, postButton } from './live.js';
 import { createExport, createWebhook } from './pipeline_forms.js';
+import { resumeDeliveries } from './problems.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
 /** @type {Record<string, string>} */
 const REASONS = {
   requested: 'Someone paused it.',
+  sinks_paused: 'All of this server’s deliveries are paused, until an administrator resumes them.',
   restored:
     'It was restored from a backup. Stop the original server and check the destination before you resume.',
   grant_revoked:
     'The key whose rights it used was revoked. Delete the pipeline unless you still trust its destination: resuming sends it everything since then.',
-  key_unavailable: 'Its secrets cannot be decrypted. Check pipeline_key_file.',
+  key_unavailable:
+    'Its secrets cannot be decrypted. An administrator must check the server’s key file for pipelines.',
   failing: 'The destination kept failing.',
   dead_letters: 'The receiver refused too many items.',
   gone: 'The receiver responded with 410 Gone.',
 };
+
+/** @type {Record<string, string>} */
+const WAITS = {
+  queued_events: 'Events that have not reached ClickHouse yet',
+  quarantined_events: 'Events in quarantine',
+  pending_mutations: 'Corrections or deletions that are not applied yet',
+};
+
+/** @param {Json} pipeline */
+const sourceName = ({ source }) => (source === 'artifacts' ? 'delivered files' : source);
+
+/** With these reasons, the server's text only repeats the reason, for the command line. @param {Json} pipeline */
+const errorOf = ({ reason, earlier_reason, error }) =>
+  reason !== 'grant_revoked' && !earlier_reason && error;
 
 /** @param {Json} pipeline */
 function pauseReason({ reason, earlier_reason }) {
@@ -32,7 +50,7 @@ function pauseReason({ reason, earlier_reason }) {
 const destination = (pipeline) => pipeline.origin ?? pipeline.bucket ?? pipeline.id;
 
 /** @param {Json} pipeline */
-const title = (pipeline) => pipeline.name ?? destination(pipeline);
+export const pipelineTitle = (pipeline) => pipeline.name ?? destination(pipeline);
 
 /** @type {Record<string, string>} */
 const LANES = { live: 'New items', replay: 'The replay', retry: 'Retried dead letters' };
@@ -50,20 +68,23 @@ function stateBadge({ state, error }) {
 /** @param {string} path @param {Json} pipeline */
 function controls(path, pipeline) {
   const reviewed = pipeline.reason === 'restored';
+  async function action() {
+    const { reason } = await post(`${path}/resume`, { reviewed });
+    if (reason === 'sinks_paused') toast(`It sends nothing yet. ${REASONS.sinks_paused}`, true);
+  }
   const resume = () =>
     ask(
-      {
-        title: 'Resume this pipeline?',
-        confirm: 'Resume',
-        action: () => post(`${path}/resume`, { reviewed }),
-      },
+      { title: 'Resume this pipeline?', confirm: 'Resume', action },
       facts({ Destination: destination(pipeline), 'Paused because': pauseReason(pipeline) }),
       h('p', {}, 'It continues from where it stopped.'),
     );
+  const pause = postButton('Pause', `${path}/pause`, 'Pipeline paused.');
+  if (pipeline.reason === 'sinks_paused')
+    return [can('instance:admin') && button('Resume all deliveries', resumeDeliveries), pause];
   if (pipeline.state === 'paused') return [button('Resume', resume)];
   return [
     pipeline.next_attempt_at && postButton('Retry now', `${path}/resume`, 'Retry requested.'),
-    postButton('Pause', `${path}/pause`, 'Pipeline paused.'),
+    pause,
   ];
 }
 
@@ -173,7 +194,7 @@ function deletePipeline(project, path, pipeline) {
   }
   ask(
     {
-      title: `Delete “${title(pipeline)}”?`,
+      title: `Delete “${pipelineTitle(pipeline)}”?`,
       confirm: 'Delete pipeline',
       destructive: true,
       action,
@@ -201,22 +222,24 @@ function details(signal, project, path) {
       return div(
         'stack',
         card(
-          { title: title(pipeline), actions },
+          { title: pipelineTitle(pipeline), actions },
           div(
             'padded',
             facts({
               ID: code(pipeline.id),
               Destination: pipeline.name && destination(pipeline),
-              Sources: pipeline.source === 'history' && (pipeline.sources?.join(', ') ?? 'All'),
-              Filter: pipeline.names?.join(', ') || null,
+              Sources:
+                pipeline.source === 'history' &&
+                (pipeline.sources ? nameChips(pipeline.sources) : 'All'),
+              Filter: pipeline.names?.length > 0 && nameChips(pipeline.names),
               Headers: pipeline.header_names?.join(', ') || null,
               Replay:
                 pipeline.replay &&
                 `At ${pipeline.replay.after ?? 'the start'}, through ${pipeline.replay.through}`,
               State: stateBadge(pipeline),
               'Paused because': pauseReason(pipeline),
-              Error: pipeline.error,
-              'Waiting for': pipeline.waiting_for,
+              Error: errorOf(pipeline),
+              'Waiting for': WAITS[pipeline.waiting_for] ?? pipeline.waiting_for,
               Lag: lag(pipeline),
               'Last delivery': time(pipeline.last_success_at),
               'Next attempt': pipeline.next_attempt_at && time(pipeline.next_attempt_at),
@@ -249,20 +272,16 @@ export function pipelinesTab(signal, { id }, [chosen]) {
         [
           'Pipeline',
           (row) => [
-            link(title(row), `projects/${id}/pipelines/${row.id}`),
+            link(pipelineTitle(row), `projects/${id}/pipelines/${row.id}`),
             div(
               'muted',
-              [
-                capitalize(row.kind),
-                row.name && destination(row),
-                row.source,
-                row.sources?.join(', '),
-                row.names?.join(', '),
-              ]
+              [capitalize(row.kind), row.name && destination(row), sourceName(row)]
                 .filter(Boolean)
                 .join(' · '),
             ),
-            h('p', { class: 'detail' }, row.error),
+            div('', nameChips([...(row.sources ?? []), ...(row.names ?? [])])),
+            row.reason && div('muted', pauseReason(row)),
+            h('p', { class: 'detail' }, errorOf(row)),
           ],
           'wide',
         ],

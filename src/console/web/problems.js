@@ -19,7 +19,7 @@ const PAGES = new Map([
   ['mutation_rejected', ['View projects', 'projects']],
 ]);
 
-const resume = () =>
+export const resumeDeliveries = () =>
   ask(
     { title: 'Resume deliveries?', confirm: 'Resume', action: () => post('/api/v1/sinks/resume') },
     h(
@@ -32,7 +32,8 @@ const resume = () =>
 
 /** @param {Json} problem @param {string} [here] */
 function actionFor({ code, subject }, here) {
-  if (code === 'deliveries_paused') return can('instance:admin') && button('Resume', resume);
+  if (code === 'deliveries_paused')
+    return can('instance:admin') && button('Resume', resumeDeliveries);
   const [label, pattern] = PAGES.get(code) ?? [];
   const route = pattern?.replace('*', subject);
   return route && route !== here && link(label, route, 'button');

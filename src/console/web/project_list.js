@@ -49,7 +49,7 @@ function nameWithBadges(project) {
     link(name || id, `projects/${id}`, 'project-name'),
     name && name !== id && h('span', { class: 'muted' }, id),
     problems > 0 && !quarantined && badge(count(problems, 'problem'), 'warn'),
-    refusalBadges(project),
+    refusalBadges(id, project),
     pending > quarantined && badge(`${number(pending - quarantined)} waiting`),
     !pending && !project.last_success && badge('No events yet'),
   );
@@ -58,6 +58,7 @@ function nameWithBadges(project) {
 /** @param {AbortSignal} signal */
 export function projectList(signal) {
   const attention = div('region');
+  const visitors = can('query:read') ? visitorsColumn(signal) : null;
   const list = pagedTable(signal, {
     async load(start, current) {
       const [projects, activity, { problems }] = await Promise.all([
@@ -79,14 +80,19 @@ export function projectList(signal) {
         start,
       );
     },
-    columns: [['Project', nameWithBadges], ...(can('query:read') ? [visitorsColumn(signal)] : [])],
+    columns: [['Project', nameWithBadges], ...(visitors ? [visitors.column] : [])],
     whenEmpty: () => empty('No projects yet', 'Create one to get a token for your SDKs.'),
   });
+  function refresh() {
+    visitors?.refresh();
+    return list.refresh();
+  }
   return [
     pageHeader(
       'Projects',
       'Each has its own events, keys and files.',
       button('New project', createProject, 'primary'),
+      button('Refresh', refresh),
     ),
     div('stack', attention, div('card projects', list)),
   ];

@@ -1,7 +1,7 @@
 // The tabs of a project or a shared link. Those for operating a project are below one tab, Manage.
 import { lastResult } from './analysis.js';
 import { can } from './api.js';
-import { badge, failure, loading, stats, time } from './components.js';
+import { badge, failure, link, loading, stats, time } from './components.js';
 import { div, h, patch, replace } from './dom.js';
 import { capitalize, compact, number, relative } from './format.js';
 import { live } from './live.js';
@@ -24,10 +24,11 @@ import { routeParams, withParams } from './route.js';
 /** The tabs below Manage, in their order there. */
 const MANAGED = ['setup', 'keys', 'pipelines', 'files', 'rejected', 'quarantine'];
 
-/** @param {Json} delivery */
-export const refusalBadges = ({ rejected, quarantined }) => [
-  rejected > 0 && badge(`${compact(rejected)} rejected`),
-  quarantined > 0 && badge(`${compact(quarantined)} quarantined`, 'warn'),
+/** Each counts what a list holds, and leads to it. @param {string} id @param {Json} delivery */
+export const refusalBadges = (id, { rejected_listed: rejected, quarantined }) => [
+  rejected > 0 && link(badge(`${compact(rejected)} rejected`), `projects/${id}/rejected`),
+  quarantined > 0 &&
+    link(badge(`${compact(quarantined)} quarantined`, 'warn'), `projects/${id}/quarantine`),
 ];
 
 /** @param {AbortSignal} signal @param {string} id */
@@ -43,7 +44,11 @@ const deliverySummary = (signal, id) =>
           number(delivery.pending),
           oldest ? `Oldest arrived ${relative(oldest)}` : 'Nothing is waiting',
         ],
-        ['Rejected', number(delivery.rejected), 'Invalid on arrival, all time'],
+        [
+          'Rejected',
+          number(delivery.rejected_listed),
+          `Invalid on arrival; ${number(delivery.rejected)} in all time`,
+        ],
         ['Quarantined', number(delivery.quarantined), 'Refused by ClickHouse'],
       ),
       problemList(problems),
@@ -90,7 +95,7 @@ export function forgetChoices() {
  */
 function refusalCounts(signal, id, current) {
   const counts = h('span', { class: 'counts' });
-  const show = () => patch(counts, refusalBadges(deliveries.get(id) ?? {}));
+  const show = () => patch(counts, refusalBadges(id, deliveries.get(id) ?? {}));
   addEventListener('deliverychange', show, { signal });
   show();
   // The tab works without its counts.
@@ -105,7 +110,7 @@ function refusalCounts(signal, id, current) {
 function navigation(signal, id, route, tabs, current) {
   const managed = MANAGED.flatMap((name) => tabs.filter((tab) => tab.name === name));
   const others = tabs.filter((tab) => !managed.includes(tab));
-  /** @param {string} label @param {string} className @param {TabEntry[]} shown @param {Element} [last] */
+  /** @param {string} label @param {string} className @param {TabEntry[]} shown @param {import('./dom.js').Content} [last] */
   const bar = (label, className, shown, last) =>
     h(
       'nav',
@@ -120,9 +125,12 @@ function navigation(signal, id, route, tabs, current) {
     'a',
     { class: 'manage', href: `#/${route}/${managed[0].name}`, 'aria-current': isOpen && 'true' },
     'Manage',
-    can('events:read') && refusalCounts(signal, id, current),
   );
-  return [bar('Project', 'tabs', others, manage), isOpen && bar('Manage', 'tabs inner', managed)];
+  const counts = can('events:read') && refusalCounts(signal, id, current);
+  return [
+    bar('Project', 'tabs', others, [manage, counts]),
+    isOpen && bar('Manage', 'tabs inner', managed),
+  ];
 }
 
 /**

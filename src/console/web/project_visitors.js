@@ -4,7 +4,7 @@ import { sparkline } from './chart.js';
 import { link } from './components.js';
 import { div, h, patch } from './dom.js';
 import { errorText, fitted } from './format.js';
-import { memory } from './memory.js';
+import { forgetAll, memory } from './memory.js';
 import { localZone } from './period.js';
 import { freshReport } from './reports.js';
 import { change } from './traffic_totals.js';
@@ -13,7 +13,10 @@ import { change } from './traffic_totals.js';
 
 const DAYS = 7;
 const REMEMBERED_MAX = 1000;
-const REMEMBERED_MS = 600000;
+const REMEMBERED_MS = 60000;
+/** While the list stays open, a count is replaced after this time. */
+const SHOWN_MS = 600000;
+const OUTAGE_RETRY_MS = 5000;
 
 /** @type {ReturnType<typeof memory<Json>>} */
 const weeks = memory(REMEMBERED_MAX, REMEMBERED_MS);
@@ -24,17 +27,31 @@ const zoneOf = ({ timezone }) => timezone ?? localZone();
 /** @param {Json} project */
 const keyOf = (project) => JSON.stringify([project.id, zoneOf(project)]);
 
-/** @param {Json} project @param {AbortSignal} signal */
-const loadWeek = (project, signal) =>
-  weeks.get(keyOf(project), async () => {
-    const fields = { days: DAYS, timezone: zoneOf(project), lists: [], approximate: true };
-    const result = await freshReport(project.id, 'traffic', fields, signal);
-    const { current, previous, sample_share, as_of } = result;
+/** @typedef {{ week?: Json, failure?: string, dueAt: number }} Outcome It is loaded again at `dueAt`. */
+
+/** @param {Json} project @param {AbortSignal} signal @returns {Promise<Outcome>} */
+async function loadWeek(project, signal) {
+  const fields = { days: DAYS, timezone: zoneOf(project), lists: [], approximate: true };
+  try {
+    const week = await weeks.get(keyOf(project), async () => {
+      const result = await freshReport(project.id, 'traffic', fields, signal);
+      const { current, previous, sample_share, as_of } = result;
+      return {
+        value: { current, previous, sample_share, as_of },
+        keep: current.views + previous.views > 0,
+      };
+    });
+    return { week, dueAt: Date.now() + SHOWN_MS };
+  } catch (error) {
+    // A report that is too large would only fail again.
+    const status = Number(/** @type {Error} */ (error).cause ?? 503);
+    const isOutage = status === 429 || status >= 500;
     return {
-      value: { current, previous, sample_share, as_of },
-      keep: current.views + previous.views > 0,
+      failure: errorText(error),
+      dueAt: Date.now() + (isOutage ? OUTAGE_RETRY_MS : SHOWN_MS),
     };
-  });
+  }
+}
 
 /** @param {string} reason */
 const dash = (reason) => h('span', { class: 'muted', title: reason }, '–');
@@ -73,33 +90,46 @@ function isVisible(element) {
 
 /**
  * A report is costly, so the rows on the screen load one at a time, until `signal` ends that.
- * @param {AbortSignal} signal @returns {import('./components.js').Column}
+ * @param {AbortSignal} signal @returns {{ column: import('./components.js').Column, refresh: () => void }}
  */
 export function visitorsColumn(signal) {
   /** The rows by ID. @type {Map<string, Json>} */
   const projects = new Map();
-  /** Failures and weeks without views, which are kept only until the list is left. @type {Map<string, Json>} */
-  const passing = new Map();
+  /** What each row shows, until the list is left. @type {Map<string, Outcome>} */
+  let outcomes = new Map();
   let loading = false;
 
   /** @param {Json} project */
   function content(project) {
-    const week = weeks.recall(keyOf(project)) ?? passing.get(project.id);
-    if (!week) return h('span', { class: 'muted pending', title: 'Loading' }, '…');
-    return week.failure ? dash(week.failure) : figure(project.id, week);
+    const { week = weeks.recall(keyOf(project)), failure } = outcomes.get(project.id) ?? {};
+    if (week) return figure(project.id, week);
+    return failure ? dash(failure) : h('span', { class: 'muted pending', title: 'Loading' }, '…');
   }
+
+  /** @param {Element} cell */
+  const projectOf = (cell) => projects.get(cell.getAttribute('data-visitors') ?? '');
+  /** @param {Element} cell */
+  const dueAt = (cell) => outcomes.get(projectOf(cell)?.id)?.dueAt ?? 0;
 
   async function loadVisible() {
     if (loading || signal.aborted) return;
-    const cell = [...document.querySelectorAll('[data-visitors]:has(.pending)')].find(isVisible);
-    const project = projects.get(cell?.getAttribute('data-visitors') ?? '');
-    if (!cell || !project) return;
+    const [cell] = [...document.querySelectorAll('[data-visitors]')]
+      .filter((each) => projectOf(each)?.last_success && dueAt(each) <= Date.now())
+      .filter(isVisible)
+      .sort((a, b) => dueAt(a) - dueAt(b));
+    const project = cell && projectOf(cell);
+    if (!project) return;
     loading = true;
-    const week = await loadWeek(project, signal).catch((error) => ({ failure: errorText(error) }));
-    if (!weeks.recall(keyOf(project))) passing.set(project.id, week);
+    // After a refresh, this late outcome goes to the discarded map.
+    outcomes.set(project.id, await loadWeek(project, signal));
     loading = false;
-    patch(cell, content(project));
+    if (projectOf(cell)?.id === project.id) patch(cell, content(project));
     schedule();
+  }
+
+  function refresh() {
+    forgetAll();
+    outcomes = new Map();
   }
 
   /** The next frame comes after the rows are drawn, and not while the tab is hidden. */
@@ -115,5 +145,5 @@ export function visitorsColumn(signal) {
   }
 
   for (const name of ['scroll', 'resize']) addEventListener(name, schedule, { signal });
-  return [`Visitors, ${DAYS} days`, draw, 'number'];
+  return { column: [`Visitors, ${DAYS} days`, draw, 'number'], refresh };
 }

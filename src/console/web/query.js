@@ -15,13 +15,16 @@ import {
 } from './components.js';
 import { div, h, replace } from './dom.js';
 import { draftStore } from './drafts.js';
-import { compact } from './format.js';
+import { compact, errorText } from './format.js';
 import { resultCard } from './result.js';
 import { routeParams, routePath, setParams, withParams } from './route.js';
 import { loadSaved, saveQuery, savedCard } from './saved.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
+const FILE_NAME_LENGTH = 60;
+/** The error's name at its end says the same. */
+const ERROR_PREFIX = /^Code: \d+\. DB::Exception: /;
 const RECENT = 'FROM events\nWHERE timestamp > now() - INTERVAL 30 DAY';
 const EXAMPLES = {
   'Top events': `SELECT event, count() AS total\n${RECENT}\nGROUP BY event\nORDER BY total DESC\nLIMIT 10`,
@@ -122,6 +125,8 @@ function workbench(signal, project) {
   const output = div('', div('card', empty('No result yet', 'Run the query, or pick an example.')));
   const recent = div('');
   let savedName = routeParams().get('saved');
+  /** The names of the examples, and of the queries opened or saved here, by their text. */
+  const names = new Map(Object.entries(EXAMPLES).map(([name, sql]) => [sql, name]));
   let running = new AbortController();
 
   function showRecent() {
@@ -160,9 +165,12 @@ function workbench(signal, project) {
     showRecent();
     if (!routeParams().has('saved')) setParams({ sql });
     replace(output, div('card', loading()));
+    /** @param {string[]} columns */
+    const fileName = (columns) =>
+      `${project} - ${names.get(sql) ?? columns.join(', ').slice(0, FILE_NAME_LENGTH)}`;
     const content = await runSql(project, sql, current)
-      .then((result) => resultCard(project, sql, result, performance.now() - started))
-      .catch((error) => failure(error));
+      .then((result) => resultCard(result, performance.now() - started, fileName))
+      .catch((error) => failure(errorText(error).replace(ERROR_PREFIX, '')));
     if (!current.aborted) replace(output, content);
   }
 
@@ -185,6 +193,7 @@ function workbench(signal, project) {
   function openLinked(sql) {
     store.remember(store.draft());
     editor.value = sql;
+    if (savedName) names.set(editor.value, savedName);
     run();
   }
 
@@ -208,7 +217,9 @@ function workbench(signal, project) {
     (event) => event.key === 'Enter' && (event.ctrlKey || event.metaKey) && run(),
   );
   const save = button('Save', () =>
-    saveQuery(project, editor.value, savedName, (name) => (savedName = name)),
+    saveQuery(project, editor.value, savedName, (name) =>
+      names.set(editor.value, (savedName = name)),
+    ),
   );
   return div(
     'with-aside',

@@ -105,14 +105,30 @@ export function rejectedTab(signal, { id }) {
   const list = `${projectPath(id)}/rejected`;
   const note =
     'These were invalid when they arrived. Correct them here, and fix the client that sent them.';
+  let newestId = '0';
+  /** Events that arrive while the dialog is open stay, since nobody has seen them. */
+  function askToClear() {
+    const query = { through_id: newestId };
+    async function action() {
+      const { removed } = await api(list, { method: 'DELETE', query });
+      toast(`${count(removed, 'rejected event')} deleted.`);
+    }
+    ask(
+      { title: 'Clear the list?', confirm: 'Delete all', destructive: true, action },
+      h('p', {}, 'This deletes the rejected events on all pages, and cannot be undone.'),
+    );
+  }
+  const clear = Object.assign(button('Clear list', askToClear, 'danger'), { hidden: true });
   return card(
-    { title: 'Rejected events', note },
+    { title: 'Rejected events', note, actions: can('events:edit') && clear },
     pagedTable(signal, {
       async load(after, current) {
         const page = await api(list, {
           query: { limit: PAGE_ROWS, after_id: after, newest_first: true },
           signal: current,
         });
+        if (!after) newestId = page.rejected[0]?.id ?? '0';
+        clear.hidden = page.rejected.length === 0;
         return { rows: page.rejected, next: page.next_after_id };
       },
       columns: [

@@ -1,7 +1,7 @@
 // A query's result: a chart where the columns suit one, a paged table and a download.
-import { projectPath, request } from './api.js';
 import { SERIES_MAX, barChart, groupBy, lineChart } from './chart.js';
-import { button, card, codeBlock, download, empty, table } from './components.js';
+import { button, card, codeBlock, empty, table } from './components.js';
+import { downloadCsv } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, patch } from './dom.js';
 import { asText, count, number, parseTime } from './format.js';
@@ -71,8 +71,18 @@ function cell(name, value) {
     : button(`${text.slice(0, CELL_LENGTH)}…`, () => showDetails(name, codeBlock(text)), 'link');
 }
 
-/** @param {string} project @param {string} sql @param {Json} result @param {number} elapsedMs */
-export function resultCard(project, sql, { meta, data, delivery }, elapsedMs) {
+/** A number keeps all its digits, and a list or an object is its JSON text. @param {unknown} value */
+function csvValue(value) {
+  if (value === null || typeof value !== 'object') return value;
+  const text = asText(value);
+  return /^[[{]/.test(text) ? text : { toString: () => text };
+}
+
+/**
+ * @param {Json} result @param {number} elapsedMs
+ * @param {(columns: string[]) => string} fileName Is asked on the click, since the query may be saved by then.
+ */
+export function resultCard({ meta, data, delivery }, elapsedMs, fileName) {
   const columns = meta.map((/** @type {Json} */ column) => [
     column.name,
     (/** @type {Json} */ row) => cell(column.name, row[column.name]),
@@ -84,12 +94,11 @@ export function resultCard(project, sql, { meta, data, delivery }, elapsedMs) {
     const { rows, next } = pageOf(data, page * PAGE_ROWS);
     patch(body, table(columns, rows, 'grid'), pager(page, next !== null, show));
   }
-  async function save() {
-    const options = { method: 'POST', readOnly: true, body: { sql, format: 'spreadsheet' } };
-    download(
-      `${project}.csv`,
-      await (await request(`${projectPath(project)}/query`, options)).blob(),
-    );
+  function save() {
+    /** @type {string[]} */
+    const names = meta.map((/** @type {Json} */ { name }) => name);
+    const lines = data.map((/** @type {Json} */ row) => names.map((name) => csvValue(row[name])));
+    downloadCsv(fileName(names), [names, ...lines]);
   }
   show(0);
   const missing = delivery.pending

@@ -23,7 +23,7 @@ export function saveQuery(project, sql, name, saved) {
   /** @param {FormData} data */
   async function action(data) {
     const query = await post(savedPath(project), {
-      name: String(data.get('name')).trim(),
+      name: data.get('name'),
       sql,
       replace: data.has('replace'),
     });
@@ -146,7 +146,7 @@ export async function saveReport(project, kind, requestOf, update) {
     request.interval = kind === 'retention' ? 'month' : 'week';
   /** @param {FormData} data */
   async function action(data) {
-    const name = String(data.get('name')).trim();
+    const name = String(data.get('name'));
     await post(reportsPath(project), {
       name,
       kind,
