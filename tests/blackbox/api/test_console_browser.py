@@ -42,3 +42,7 @@ def test_traffic_is_compared_and_explored(workdir):
 
 def test_typed_text_erasures_and_downloads_do_what_they_say(workdir):
     run_in_chromium(workdir, "forms.mjs")
+
+
+def test_the_status_is_true_and_a_download_equals_its_screen(workdir):
+    run_in_chromium(workdir, "status.mjs")
