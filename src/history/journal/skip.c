@@ -1,5 +1,5 @@
-/* A plan combines postings block by block: the earliest start among a field's values, and the
- * latest among the fields.
+/* A plan combines postings block by block: the widest range among a field's values, and
+ * what the fields have in common.
  *
  * A closed generation has its postings in its summary. Those of the tail are collected by the
  * readers that need them, each continuing where the last one stopped, so appends do no work for
@@ -7,6 +7,7 @@
 #include "history/journal/skip.h"
 
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "base/metrics.h"
 #include "base/text.h"
@@ -14,6 +15,9 @@
 #include "history/journal/internal.h"
 
 #define PIECE_BYTES (256u << 10)
+/* In memory, a common source or kind has a posting in every block. Following them all takes longer
+ * than reading this many blocks, which they would hardly ever rule out. */
+#define FEW_BLOCKS 16u
 
 /* Exactly one of `memory` and `stored` is set. */
 struct lookup {
@@ -27,6 +31,7 @@ static bool find_values(const struct lookup *in, enum postings_field field, stru
                         struct postings_starts *starts)
 {
     memset(starts->offset, 0xff, starts->blocks * sizeof *starts->offset);
+    memset(starts->last, 0, starts->blocks * sizeof *starts->last);
     while (values.len > 0) {
         uint32_t hash = postings_hash(field, text_take_until(&values, '\n'));
         if (in->memory != NULL) {
@@ -46,29 +51,35 @@ static struct skip_plan combine(const struct lookup *in, const struct journal_fi
                                                   [POSTINGS_KIND] = f->kind,
                                                   [POSTINGS_SOURCE] = f->source};
     uint32_t blocks = (uint32_t)index_summary_blocks(covered);
-    uint32_t *all = blocks > 0 ? calloc(2 * (size_t)blocks, sizeof *all) : NULL;
-    bool any = true;
+    uint32_t *memory = blocks > 0 ? calloc(4 * (size_t)blocks, sizeof *memory) : NULL;
+    uint32_t left = blocks; /* that may still match */
 
-    if (all == NULL) {
+    if (memory == NULL) {
         return (struct skip_plan){0};
     }
-    struct postings_starts one = {all + blocks, blocks};
-    for (unsigned field = 0; any && field < POSTINGS_FIELDS; field++) {
+    struct postings_starts all = {memory, memory + blocks, blocks};
+    struct postings_starts one = {all.last + blocks, all.last + 2 * (size_t)blocks, blocks};
+    memset(all.last, 0xff, blocks * sizeof *all.last);
+    for (unsigned field = 0; field < POSTINGS_FIELDS; field++) {
         if (values[field].ptr == NULL) {
             continue;
         }
         if (!find_values(in, (enum postings_field)field, values[field], &one)) {
-            free(all);
+            free(memory);
             return (struct skip_plan){0};
         }
-        any = false;
+        left = 0;
         for (uint32_t i = 0; i < blocks; i++) {
-            all[i] = one.offset[i] > all[i] ? one.offset[i] : all[i];
-            any = any || all[i] != POSTINGS_NONE;
+            all.offset[i] = MAX(all.offset[i], one.offset[i]);
+            all.last[i] = MIN(all.last[i], one.last[i]);
+            left += all.offset[i] != POSTINGS_NONE;
+        }
+        if (left == 0 || (in->memory != NULL && left <= FEW_BLOCKS)) {
+            break;
         }
     }
-    metric_add(METRIC_JOURNAL_GENERATIONS_SKIPPED, !any && in->stored != NULL);
-    return (struct skip_plan){.starts = {all, blocks}, .covered = covered};
+    metric_add(METRIC_JOURNAL_GENERATIONS_SKIPPED, left == 0 && in->stored != NULL);
+    return (struct skip_plan){.starts = all, .covered = covered};
 }
 
 /* Stops at a read error, which the reader then meets and reports itself. */
@@ -145,7 +156,8 @@ uint64_t skip_plan_next(const struct skip_plan *plan, uint64_t offset)
     }
     for (uint64_t block = offset / POSTINGS_BLOCK_BYTES; block < plan->starts.blocks; block++) {
         uint64_t start = plan->starts.offset[block];
-        if (start != POSTINGS_NONE && start < plan->covered) {
+        if (start != POSTINGS_NONE && start < plan->covered &&
+            MAX(start, offset) <= plan->starts.last[block]) {
             return start > offset ? start : offset;
         }
     }

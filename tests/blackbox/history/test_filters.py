@@ -129,6 +129,7 @@ def test_a_read_touches_only_blocks_with_matches(make_server):
     for query in {"record_key": "closed"}, {"stream": "tail"}, {"source": "test", "stream": "closed", "last": 5}:
         assert len(read(server, **query)) == 1
         assert bytes_read(server, **query) < 400 << 10
+    check_filters(server)  # with enough blocks in the tail that several fields are combined
 
 
 def test_reads_are_exact_while_no_summary_can_be_written(make_server):

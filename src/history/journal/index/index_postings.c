@@ -3,6 +3,7 @@
 #include "history/journal/index/index_postings.h"
 
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "history/journal/index/index_format.h"
 #include "history/journal/index/index_summary.h"
@@ -14,7 +15,7 @@
 #define PREDICTED_PROBES 4 /* then bisection, in case the hashes are uneven */
 
 struct posting {
-    uint32_t hash, offset;
+    uint32_t hash, offset, last;
     uint32_t older; /* in the same bucket, counted from 1 */
 };
 
@@ -28,12 +29,13 @@ uint32_t postings_hash(enum postings_field field, struct slice value)
     return crc32c((uint32_t)field, value.ptr, value.len) * UINT32_C(0x9e3779b1);
 }
 
-static void lower(struct postings_starts *starts, uint32_t offset)
+static void widen(struct postings_starts *starts, uint32_t offset, uint32_t last)
 {
     uint32_t block = offset / POSTINGS_BLOCK_BYTES;
 
-    if (block < starts->blocks && offset < starts->offset[block]) {
-        starts->offset[block] = offset;
+    if (block < starts->blocks) {
+        starts->offset[block] = MIN(starts->offset[block], offset);
+        starts->last[block] = MAX(starts->last[block], last);
     }
 }
 
@@ -41,14 +43,15 @@ static void lower(struct postings_starts *starts, uint32_t offset)
 
 static void add_posting(struct postings *p, uint32_t hash)
 {
-    uint32_t *newest = &p->buckets[bucket_of(hash)];
+    uint32_t *newest = &p->buckets[bucket_of(hash)], offset = (uint32_t)p->covered;
 
     for (uint32_t n = *newest; n > p->before_block; n = p->entries[n - 1].older) {
         if (p->entries[n - 1].hash == hash) {
+            p->entries[n - 1].last = offset;
             return;
         }
     }
-    p->entries[p->count++] = (struct posting){hash, (uint32_t)p->covered, *newest};
+    p->entries[p->count++] = (struct posting){hash, offset, offset, *newest};
     *newest = p->count;
 }
 
@@ -122,7 +125,7 @@ void postings_find(const struct postings *p, uint32_t hash, struct postings_star
     for (uint32_t n = p->count > 0 ? p->buckets[bucket_of(hash)] : 0; n != 0;
          n = p->entries[n - 1].older) {
         if (p->entries[n - 1].hash == hash) {
-            lower(starts, p->entries[n - 1].offset);
+            widen(starts, p->entries[n - 1].offset, p->entries[n - 1].last);
         }
     }
 }
@@ -198,7 +201,7 @@ static int search_block(struct search *s, uint32_t number)
     if (s->first <= bucket_of(s->hash) && bucket_of(s->hash) <= s->last) {
         for (size_t at = 0; at < INDEX_BLOCK_NUMBER_AT; at += INDEX_POSTING_BYTES) {
             if (index_get_u32(block + at) == s->hash) {
-                lower(s->starts, index_get_u32(block + at + 4));
+                widen(s->starts, index_get_u32(block + at + 4), POSTINGS_NONE);
             }
         }
     }

@@ -4,8 +4,8 @@
  * block of POSTINGS_BLOCK_BYTES. A line belongs to the block in which it starts. Hashes can
  * collide, so a posting is only a hint; its absence is certain.
  *
- * Postings are collected in memory, at 12 bytes each and at most four for an event, and are stored
- * in the generation's summary (index_format.h). The caller provides any locking. */
+ * Postings are collected in memory, at 16 bytes each and at most four for an event, and are stored
+ * in the generation's summary (index_format.h). Only those in memory also know the block's last such line. The caller provides any locking. */
 #ifndef JOURNAL_INDEX_POSTINGS_H
 #define JOURNAL_INDEX_POSTINGS_H
 
@@ -33,6 +33,7 @@ struct postings {
 /* For each block, the offset from which lines may match, or POSTINGS_NONE. */
 struct postings_starts {
     uint32_t *offset;
+    uint32_t *last; /* no line that starts later matches; POSTINGS_NONE if that is unknown */
     uint32_t blocks;
 };
 
@@ -42,7 +43,7 @@ uint32_t postings_hash(enum postings_field field, struct slice value);
 /* Takes the generation's next bytes. */
 void postings_add(struct postings *p, struct slice bytes);
 void postings_free(struct postings *p);
-/* Lowers each block's start to its posting of this hash, if it has one. */
+/* Widens each block's range to its posting of this hash, if it has one. */
 void postings_find(const struct postings *p, uint32_t hash, struct postings_starts *starts);
 
 uint32_t postings_file_blocks(const struct postings *p);

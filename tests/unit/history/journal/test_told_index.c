@@ -515,8 +515,8 @@ static void test_summaries(void **state)
 
 static bool may_hold(const char *key)
 {
-    uint32_t offsets[256];
-    struct postings_starts starts = {offsets, 256};
+    uint32_t offsets[256], last[256] = {0};
+    struct postings_starts starts = {offsets, last, 256};
     memset(offsets, 0xff, sizeof offsets);
     bool maybe =
         !postings_find_stored(dir, 0, &world.summary.postings,
