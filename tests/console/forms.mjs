@@ -90,6 +90,22 @@ test('a suggested value is taken as it is, and a property can be typed', async (
   await page.getByRole('button', { name: '1', exact: true }).first().waitFor();
 });
 
+test('an event that the list lacks is typed, with the keyboard alone', async () => {
+  await post('/batch', { api_key: await server.project('old'), batch: [
+    event('renewed', 'ann', '24T10:00'), { event: 'recent', distinct_id: 'ann' }] });
+  await server.cli('wait');
+  await open(`projects/old/trends?${WEEK}`);
+  const list = page.getByRole('combobox', { name: /^Event/ });
+  await shows(list.locator('option'), ['All events', 'recent', 'Other event…']);
+  await list.press('End');
+  await page.getByLabel('Name of the event').waitFor();
+  await page.keyboard.type(' renewed ');
+  await audit('other-event');
+  await page.keyboard.press('Enter');
+  await shows(rows.locator('td'), ['renewed', '1', '1']);
+  await until('the list has the focus again', () => list.evaluate((each) => each === document.activeElement && each.value === 'renewed'));
+});
+
 test('lists take commas and lines alike, and come back as they were saved', async () => {
   await open('projects/shop/pipelines');
   await click('New webhook');
