@@ -326,8 +326,11 @@ test('a manager shares the reports, and creates a webhook for one of its sources
   await audit('history-webhook');
   await click('Create webhook');
   await see('no stream can have the name "crm/*"', dialog);
+  await see('enter them under “History sources”', dialog);
+  await page.getByLabel('Only these names').fill('crm/leads');
+  await click('Create webhook');
   await click('Close');
-  await see('history · crm · crm/*', rows);
+  await see(/history.*crm.*crm\/leads/, rows);
   await click('Pause');
   await click('Resume');
   await click('Resume', dialog);
