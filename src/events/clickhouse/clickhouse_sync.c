@@ -3,8 +3,8 @@
  *
  * Each attempt has a time limit, which grows, because all replicas may be behind after a large
  * insert. ClickHouse enforces it too, so abandoned syncs do not pile up there. The replica that
- * failed last is avoided for a while: a load balancer may well pick it again and again. It also keeps
- * picking a frozen replica, until its health checks have failed. */
+ * failed last is avoided for a while: a load balancer may well pick it again and again. It also
+ * keeps picking a frozen replica, until its health checks have failed. */
 #include <stdio.h>
 #include <sys/param.h>
 
