@@ -49,12 +49,24 @@ void tus_job_free(struct tus_job *j)
 
 bool tus_job_absolute(const char *name, char out[TUS_PATH_MAX])
 {
-    if (name[0] == '/') {
-        return snprintf(out, TUS_PATH_MAX, "%s", name) < TUS_PATH_MAX;
+    const char *slash = strrchr(name, '/');
+    const char *last = slash != NULL ? slash + 1 : name;
+    char folder[TUS_PATH_MAX];
+
+    if (strcmp(last, ".") == 0 || strcmp(last, "..") == 0) {
+        last += strlen(last);
     }
-    char *here = realpath(".", NULL);
-    bool ok = here != NULL && snprintf(out, TUS_PATH_MAX, "%s/%s", here, name) < TUS_PATH_MAX;
-    free(here);
+    (void)snprintf(folder, sizeof folder, "%.*s", (int)(last - name), name);
+    char *real = realpath(last > name ? folder : ".", NULL);
+    if (real == NULL) { /* the folder is gone, so nothing in it is sent */
+        last = name;
+        real = name[0] == '/' ? NULL : realpath(".", NULL);
+    }
+    bool joins = real != NULL && last[0] != '\0' && strcmp(real, "/") != 0;
+    bool ok = (real != NULL || name[0] == '/') &&
+              snprintf(out, TUS_PATH_MAX, "%s%s%s", real != NULL ? real : "", joins ? "/" : "",
+                       last) < TUS_PATH_MAX;
+    free(real);
     return ok;
 }
 
@@ -448,12 +460,14 @@ static void attempt(const struct tus_job *j, struct tus_attempt *a, const char *
                     const char *filename)
 {
     struct tus_session *s = &a->upload.session;
-    if (j->listed != NULL) {
+    bool fits;
+    if (j->listed != NULL) { /* its entries name the sessions, however they are spelled */
         *s = *j->listed;
+        fits = snprintf(s->file, sizeof s->file, "%s", file) < (int)sizeof s->file;
+    } else {
+        fits = tus_job_target(j, a->upload.client, s) && tus_job_absolute(file, s->file);
     }
-    if ((j->listed == NULL && !tus_job_target(j, a->upload.client, s)) ||
-        !tus_job_absolute(file, s->file) ||
-        snprintf(s->filename, sizeof s->filename, "%s", filename) > TUS_FILENAME_MAX) {
+    if (!fits || snprintf(s->filename, sizeof s->filename, "%s", filename) > TUS_FILENAME_MAX) {
         (void)err_set(&a->upload.err, ERR_USAGE, "%.200s: a name or path is too long",
                       a->content.name);
     } else {

@@ -81,7 +81,8 @@ void tus_job_skip(const struct tus_job *j, const char *file);
 /* With --json: tells that there is no session for it. */
 void tus_job_refuse(const struct tus_job *j, const char *operand, const char *why);
 
-/* Makes a name absolute by the working directory; links stay as they are. False: it is too long. */
+/* Gives all spellings of a path one absolute form. Its folder is resolved, and a link at its end
+ * stays as it is. False: it is too long. */
 bool tus_job_absolute(const char *name, char out[TUS_PATH_MAX]);
 
 #endif

@@ -79,6 +79,19 @@ def test_an_interrupted_command_sends_no_file_twice(sender, number, again):
     assert sorted(len(upload.data) for upload in fake.accepted) == list(range(1, 21)) and sender.left() == []
 
 
+@pytest.mark.parametrize("spelling", ["{0}/./{1}", "{0}/folder/../{1}", "{0}/link/{1}", "{0}//{1}"])
+def test_a_repeated_command_may_spell_its_paths_differently(sender, spelling):
+    files = small_files(sender, 3)
+    (sender.path / "folder").mkdir()
+    (sender.path / "link").symlink_to(".")
+    with FakeTus() as fake:
+        fake.faults.append(("POST", Instead(500, text("ERR_INTERNAL"))))
+        assert sender.put(fake, "--retry", "0", *files).returncode == 1 and len(fake.accepted) == 2
+        result = sender.put(fake, *(spelling.format(file.parent, file.name) for file in files))
+    assert result.returncode == 0, result.stderr
+    assert sorted(len(upload.data) for upload in fake.accepted) == [1, 2, 3] and sender.left() == []
+
+
 def test_failures_keep_their_place_and_a_repeated_file_is_sent_once(sender):
     files = small_files(sender, 6)
     (sender.path / "latest").symlink_to("gone")
