@@ -26,31 +26,6 @@ static bool take_offset(struct slice *time, int64_t *offset_ms)
     return valid;
 }
 
-bool time_input_parse(struct slice text, struct instant *out)
-{
-    char utc[48];
-    int64_t offset_ms = 0;
-    bool is_date = text.len == DATE_LEN;
-
-    if (!is_date && (text.len <= SECONDS_LEN || text.len > 40 || !take_offset(&text, &offset_ms))) {
-        return false;
-    }
-    (void)snprintf(utc, sizeof utc, "%.*s%sZ", (int)text.len, text.ptr, is_date ? "T00:00:00" : "");
-    if (memchr(text.ptr, '\0', text.len) != NULL || !timefmt_parse_instant(slice_cstr(utc), out)) {
-        return false;
-    }
-    out->seconds -= offset_ms / 1000;
-    return true;
-}
-
-uint64_t time_input_observed_ms(struct instant time)
-{
-    int64_t signed_ms = time.seconds * 1000 + (time.nanoseconds + 999999) / 1000000;
-    uint64_t ms = signed_ms > 0 ? (uint64_t)signed_ms : 0;
-
-    return ms < TIMEFMT_MS_END ? ms : TIMEFMT_MS_END - 1;
-}
-
 /* Databases put a space before the time, and write an offset as +HH or +HHMM. */
 static bool respell(struct slice text, char *out, size_t size)
 {
@@ -68,6 +43,34 @@ static bool respell(struct slice text, char *out, size_t size)
                      offset_len == strlen("+HH") ? "00" : text.ptr + text.len - 2);
     out[DATE_LEN] = out[DATE_LEN] == ' ' ? 'T' : out[DATE_LEN];
     return (size_t)n == sign + OFFSET_LEN && (size_t)n < size;
+}
+
+bool time_input_parse(struct slice text, struct instant *out)
+{
+    char utc[48], respelled[48] = "";
+    int64_t offset_ms = 0;
+    bool is_date = text.len == DATE_LEN;
+
+    if (respell(text, respelled, sizeof respelled)) {
+        text = slice_cstr(respelled);
+    }
+    if (!is_date && (text.len <= SECONDS_LEN || text.len > 40 || !take_offset(&text, &offset_ms))) {
+        return false;
+    }
+    (void)snprintf(utc, sizeof utc, "%.*s%sZ", (int)text.len, text.ptr, is_date ? "T00:00:00" : "");
+    if (memchr(text.ptr, '\0', text.len) != NULL || !timefmt_parse_instant(slice_cstr(utc), out)) {
+        return false;
+    }
+    out->seconds -= offset_ms / 1000;
+    return true;
+}
+
+uint64_t time_input_observed_ms(struct instant time)
+{
+    int64_t signed_ms = time.seconds * 1000 + (time.nanoseconds + 999999) / 1000000;
+    uint64_t ms = signed_ms > 0 ? (uint64_t)signed_ms : 0;
+
+    return ms < TIMEFMT_MS_END ? ms : TIMEFMT_MS_END - 1;
 }
 
 bool time_input_to_utc(struct slice text, char out[TIME_INPUT_UTC_MAX + 1])

@@ -7,7 +7,7 @@
 #define TIME_INPUT_FORMS   "2026-01-31, 2026-01-31T12:00:00Z or 2026-01-31T12:00:00+01:00"
 #define TIME_INPUT_UTC_MAX 30 /* YYYY-MM-DDTHH:MM:SS.dddddddddZ */
 
-/* Reads a UTC date or an RFC 3339 time. */
+/* Reads a UTC date, an RFC 3339 time, or a time with any offset that time_input_to_utc takes. */
 bool time_input_parse(struct slice text, struct instant *out);
 /* Rounds the time up to the milliseconds that observed_at has, and keeps it within their range. */
 uint64_t time_input_observed_ms(struct instant time);

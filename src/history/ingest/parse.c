@@ -246,7 +246,7 @@ static const char *check_event(const struct journal_event *ev, bool deep)
     }
     if (ev->occurred_at.ptr != NULL &&
         (*ev->occurred_at.ptr != '"' || !timefmt_valid_occurred_at(parse_inner(ev->occurred_at)))) {
-        return "occurred_at must be a real instant YYYY-MM-DDTHH:MM:SS[.1-9 digits]Z";
+        return "occurred_at must be a real instant with seconds, YYYY-MM-DDTHH:MM:SS[.1-9 digits]Z";
     }
     char c = *ev->payload.ptr;
     if (deep && (c == '{' || c == '[') && ev->payload.len > PAYLOAD_DEPTH_MAX &&

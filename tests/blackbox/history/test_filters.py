@@ -161,7 +161,7 @@ def test_since_follows_observed_at_even_where_ids_do_not(make_server):
         assert ids(since=time[:-1] + "001Z") == everything[n + 2:]
         assert ids(since=time, after=everything[20]) == everything[max(n, 21):]
     assert events[0]["observed_at"] == "2023-11-14T22:13:20.123Z"
-    for since in "2023-11-14", "0001-01-01", "2023-11-14T23:13:20+01:00", "2023-11-14T16:43:20.123-05:30":
+    for since in "2023-11-14", "0001-01-01", "2023-11-14T23:13:20+0100", "2023-11-14T16:43:20.123-05:30":
         assert ids(since=since) == everything
     assert ids(since="2023-11-14T23:13:20.124+01:00") == everything[2:]
     assert ids(since="2023-11-15") == ids(since="9999-12-31T23:59:59-23:00") == []
