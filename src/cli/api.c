@@ -2,9 +2,11 @@
  * that a server or the way to it says. */
 #include "cli/api.h"
 
+#include <locale.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <wchar.h>
 
 #include "base/ensure.h"
 #include "base/text.h"
@@ -216,9 +218,35 @@ static bool next_cell(struct cells *c, struct slice *text)
     return true;
 }
 
+/* The columns that a terminal gives the text, whatever this process's locale is. */
+static size_t display_width(struct slice text)
+{
+    static locale_t utf8;
+    size_t chars = text_count_chars(text), width = 0;
+    mbstate_t state = {0};
+
+    if (chars == text.len) {
+        return chars;
+    }
+    utf8 = utf8 != NULL ? utf8 : newlocale(LC_CTYPE_MASK, "C.UTF-8", NULL);
+    locale_t before = uselocale(utf8);
+    for (size_t i = 0; i < text.len; i++) {
+        wchar_t c = 0;
+        size_t taken = mbrtowc(&c, text.ptr + i, 1, &state);
+
+        if (taken != (size_t)-2) { /* which is an unfinished character */
+            int columns = taken == 1 ? wcwidth(c) : 1;
+            width += columns >= 0 ? (size_t)columns : 1;
+            state = (mbstate_t){0};
+        }
+    }
+    (void)uselocale(before);
+    return width;
+}
+
 static void print_cell(struct slice text, size_t width, bool last)
 {
-    size_t have = text_count_chars(text);
+    size_t have = display_width(text);
     output_put(text);
     if (last) {
         output_put(SLICE("\n"));
@@ -236,7 +264,7 @@ bool table_end(struct table *t)
     struct cells c = {.t = t};
     while (ok && next_cell(&c, &text)) {
         size_t column = (c.next - 1) % t->columns;
-        size_t w = text_count_chars(text);
+        size_t w = display_width(text);
         w = w > PADDING_MAX ? PADDING_MAX : w;
         width[column] = w > width[column] ? w : width[column];
     }

@@ -189,6 +189,11 @@ def test_table_shows_whole_values(server):
     assert query(server, "select repeat('a', 200) a, 1 b", "table").stdout.split() == ["a", "b", "a" * 200, "1"]
 
 
+def test_a_table_aligns_wide_and_combining_characters(server):
+    table = query(server, "select arrayJoin(['日本語', 'e\u0301a', 'abcdef']) s, 1 n", "table").stdout
+    assert table.splitlines() == ["s       n", "日本語  1", "e\u0301a      1", "abcdef  1"]
+
+
 def test_spreadsheet_and_csv(server):
     sql = "select '=1+1' `@a`, -5 b, '007' c, NULL d, toDate('2026-01-02') e"
     exact, safe = query(server, sql), query(server, sql, "spreadsheet")
