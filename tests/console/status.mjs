@@ -77,7 +77,7 @@ test('a frozen engine is a problem, and its row’s dash goes after recovery', a
     await open('projects');
     await pressButton('Refresh');
     await see('The analytics engine does not respond', attention);
-    await visitors.getByTitle(/engine is not responding/).waitFor();
+    await visitors.getByTitle(/engine is not responding; see tallyman status$/).waitFor();
     await audit('frozen');
   } finally {
     process.kill(engine, 'SIGCONT');

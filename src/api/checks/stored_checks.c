@@ -48,6 +48,11 @@ struct check {
 #define FILES_UNTRIED                                                                         \
     "(SELECT ', and ' || sum(p.member_count) || ' more waiting' FROM deliveries d CROSS JOIN" \
     " packages p USING (package_id) WHERE d.state = 'pending' AND d.project = t.project)"
+/* The remedy depends on the error that the detail quotes. */
+#define FILES_FAILING(error_is)                                                        \
+    FILES_IN("state = 'building' AND build_error <> ''",                               \
+             "state IN ('retry_wait', 'sending') AND last_error <> ''", FILES_UNTRIED) \
+    " HAVING max(error) " error_is " '% space %'"
 
 // clang-format off
 static const struct check checks[] = {
@@ -156,6 +161,12 @@ static const struct check checks[] = {
      SCOPES_FILE_STATUS,
      FILES_IN("state = 'blocked'", "state = 'parked'", "''")},
     {{"files_failing", "Files cannot be delivered",
+      "Fix the cause given here; delivery is retried. `tallyman deliveries` lists the files.",
+      false},
+     FILES,
+     SCOPES_FILE_STATUS,
+     FILES_FAILING("NOT LIKE")},
+    {{"files_failing", "Files cannot be delivered",
       "Fix the cause given here; delivery is retried. `tallyman deliveries` lists the files. "
       "If the data disk lacks space, free the amount named plus `disk.file_reserve_bytes` for the "
       "other waiting files, or run `tallyman project set PROJECT "
@@ -164,8 +175,7 @@ static const struct check checks[] = {
       false},
      FILES,
      SCOPES_FILE_STATUS,
-     FILES_IN("state = 'building' AND build_error <> ''",
-              "state IN ('retry_wait', 'sending') AND last_error <> ''", FILES_UNTRIED)},
+     FILES_FAILING("LIKE")},
     {{"files_late", "Sent files are not visible at the destination",
       "Check whether the destination is still processing them. `tallyman deliveries --state sent` "
       "lists the files.",

@@ -17,6 +17,28 @@ static void drop_suggestion(struct buf *message)
     }
 }
 
+/* Removes `unwanted` where it follows the first `before`. */
+static void drop_after(struct buf *message, const char *before, const char *unwanted)
+{
+    char *found = strstr(message->ptr, before);
+    char *start = found != NULL ? found + strlen(before) : NULL;
+    size_t len = strlen(unwanted);
+
+    if (start != NULL && strncmp(start, unwanted, len) == 0) {
+        memmove(start, start + len, strlen(start + len) + 1);
+        message->len -= len;
+    }
+}
+
+/* The schema lists the tables without their database. */
+static void tidy_table_suggestion(struct buf *message)
+{
+    if (!message->failed && strstr(message->ptr, "(UNKNOWN_TABLE)") != NULL) {
+        drop_after(message, "Maybe you meant ", "q.");
+        drop_after(message, "?", ".");
+    }
+}
+
 void query_put_hint(struct buf *message, const char *hint)
 {
     const char *last = strrchr(message->ptr, ' ');
@@ -124,6 +146,7 @@ void query_add_hint(struct buf *message, struct slice sql, bool embedded)
         {"MEMORY_LIMIT_EXCEEDED", "", "raise the server's engine_memory_bytes", true},
     };
 
+    tidy_table_suggestion(message);
     enum quoting quoting = message->failed ? NOT_QUOTED : double_quotes(message->ptr, sql);
     if (quoting == QUOTED_VALUE) {
         drop_suggestion(message);

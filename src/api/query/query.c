@@ -60,6 +60,10 @@ static void add_engine_state(struct manage_query *q)
         return;
     }
     m->engine_status(m->engine_ctx, &st);
+    if (strcmp(st.state, "running") ==
+        0) { /* a frozen process runs too, so this explains nothing */
+        return;
+    }
     if (q->text.len != 0) {
         q->text.len--; /* its NUL */
     }

@@ -95,6 +95,7 @@ def test_iso_times(server, condition):
     ("select `$browser` from events", "JSONExtractString(properties"),
     ("select $session_id from events", "named session_id"),
     ("select person.properties.email from events", "with persons USING"),
+    ("select * from event", "Maybe you meant events? "),
     ("explain select 1", "a plan describes storage"),
     (f"select evnt, '{'é' * 3000}' from events", "Maybe you meant: ['event']"),
 ], ids=lambda text: text[:30])

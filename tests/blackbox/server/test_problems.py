@@ -56,6 +56,7 @@ def test_failing_webhooks_and_files_are_listed_everywhere(make_server, workdir):
         wait_for(lambda: files in (found := problems(server)) and "1 more" in found.get(failing, {}).get("detail", ""))
         assert set(problems(server)) == {failing, files, ("no_destination", "")}
         assert "secret" not in problems(server)[failing]["detail"] and "pipeline_failing" in server.log
+        assert "space" not in problems(server)[files]["remedy"]
 
         shown = on_a_terminal(server)
         assert re.match(r"\d problems:\n", shown) and "cannot be delivered: scans" in shown
