@@ -13,6 +13,7 @@
     X(destination, js) \
     X(dialog, js) \
     X(dom, js) \
+    X(double_click, js) \
     X(drafts, js) \
     X(enrichment, js) \
     X(erasure, js) \

@@ -397,7 +397,7 @@ export function analyticsTests() {
       if (route) await open(`projects/store/${route}`);
       await click('Save');
       await page.getByLabel('Name', { exact: true }).fill(name);
-      await page.getByLabel('Replace').setChecked(Boolean(replace));
+      if (replace) await see(`Saving replaces this report, “${name}”`, dialog);
       await click('Save report');
       await dialog.waitFor({ state: 'detached' });
     }

@@ -20,7 +20,6 @@ async function addBound(opener, condition, number) {
 async function save() {
   await click('Save');
   await page.getByLabel('Name', { exact: true }).fill('Money');
-  await page.getByLabel('Replace').check();
   await click('Save report');
   await dialog.waitFor({ state: 'detached' });
   return (await server.api('/api/v1/projects/till/saved-reports')).reports[0].request;

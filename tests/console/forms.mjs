@@ -21,6 +21,21 @@ async function newTab() {
   return tab;
 }
 
+async function fileName(label) {
+  const [file] = await Promise.all([page.waitForEvent('download'), click(label)]);
+  return file.suggestedFilename();
+}
+
+// Clicks in one place, as a double click does, but lets the page change between the clicks.
+async function clickRepeatedly(target, ...changes) {
+  await target.hover();
+  for (const [at, changed] of changes.entries()) {
+    await page.mouse.down({ clickCount: at + 1 });
+    await page.mouse.up({ clickCount: at + 1 });
+    await changed();
+  }
+}
+
 before(async () => {
   fs.writeFileSync(`${work}/key`, 'ab'.repeat(32), { mode: 0o600 });
   await server.start('--pipeline-allow', RECEIVER, '--pipeline-key-file', `${work}/key`);
@@ -130,6 +145,69 @@ test('lists take commas and lines alike, and come back as they were saved', asyn
   assert.deepEqual((await settings()).page_groups, ['/docs/*', '/map/1,2/:id']);
 });
 
+test('page groups that were changed elsewhere are not overwritten unseen', async () => {
+  await page.getByLabel('Patterns').fill('/two/*');
+  const other = await newTab();
+  await other.goto(page.url());
+  await click('Edit page groups', other);
+  await other.getByLabel('Patterns').fill('/one/*');
+  await click('Save page groups', other);
+  await other.getByRole('dialog').waitFor({ state: 'detached' });
+  await other.close();
+  await click('Save page groups');
+  await see('changed elsewhere, and are now /one/*.', dialog);
+  assert.deepEqual((await settings()).page_groups, ['/one/*']);
+  await audit('page-group-conflict');
+  await page.getByLabel('Patterns').fill('/one/*, /two/*');
+  await click('Save page groups');
+  await dialog.waitFor({ state: 'detached' });
+  assert.deepEqual((await settings()).page_groups, ['/one/*', '/two/*']);
+});
+
+test('a double click does not act on what its first click brings under the pointer', async () => {
+  await open('projects/old/setup');
+  await addFilter('Add exclusion', 'Host', 'is', 'a.example, b.example, c.example');
+  await chips('Host is a.example', 'Host is b.example', 'Host is c.example');
+  await clickRepeatedly(page.locator('.chip').first(), () => chips('Host is b.example', 'Host is c.example'), () => {});
+  await click('Remove filter: Host is c.example');
+  await chips('Host is b.example');
+
+  await open(`projects/shop/traffic?${WEEK}`);
+  await visitors('2');
+  const address = page.url();
+  await clickRepeatedly(page.getByRole('button', { name: 'Details' }).first(), () => dialog.locator('tbody button').first().hover(), () => {});
+  assert.deepEqual([page.url(), await dialog.count()], [address, 1]);
+  await dialog.getByRole('heading').dblclick({ position: { x: 10, y: 10 } });
+  assert.equal(await page.evaluate(() => getSelection().toString().trim()), await dialog.getByRole('heading').textContent());
+  await click('Close');
+  const arrow = page.getByRole('button', { name: 'Previous period' });
+  await clickRepeatedly(arrow, ...['23', '16', '09'].map((day) => () => page.waitForURL(new RegExp(`to=2025-03-${day}`)).then(() => arrow.hover())));
+});
+
+test('a phone shows both dates of a period', async () => {
+  await open(`projects/shop/traffic?${WEEK}`);
+  await visitors('2');
+  await page.setViewportSize({ width: 375, height: 740 });
+  const [shown, needed] = await page.getByRole('combobox', { name: 'Period' }).evaluate((list) => {
+    const width = list.offsetWidth;
+    list.style.flex = 'none';
+    const whole = list.offsetWidth;
+    list.style.flex = '';
+    return [width, whole];
+  });
+  assert(shown >= needed, `${shown} of ${needed} pixels`);
+  await audit('custom-period');
+});
+
+test('a file is named for its filters', async () => {
+  assert.equal(await fileName('Download pages CSV'), 'pages - 2025-03-24 to 2025-03-30.csv');
+  await open(`projects/shop/traffic?filter:is_not.browser=Firefox&${WEEK}`);
+  await chips('Browser is not Firefox');
+  assert.equal(await fileName('Download pages CSV'), 'pages - 2025-03-24 to 2025-03-30 - Browser is not Firefox.csv');
+  await open('projects/shop/persons?search=kim');
+  assert.equal(await fileName('Download persons page 1 CSV'), 'persons page 1 - search kim.csv');
+});
+
 test('the search finds a part of any ID and a capitalized email, with the right badge', async () => {
   await open('projects/shop/persons');
   for (const [text, ...cells] of [[' 471 ', 'customer-4711', 'Not identified'], ['KIM@', 'kim@example.com', 'Identified'],
@@ -151,6 +229,23 @@ test('messages name what the page shows', async () => {
   await page.getByLabel('Name', { exact: true }).fill('Taken ');
   await click('Save report');
   await see(/^Another report has this name\. Choose another name/, dialog);
+  await page.getByLabel('Name', { exact: true }).fill('Mine');
+  await click('Save report');
+  await dialog.waitFor({ state: 'detached' });
+  await click('Save');
+  await see('Saving replaces this report, “Mine”.', dialog);
+  assert.equal(await page.getByLabel('Replace').isVisible(), false);
+  await audit('save-own-name');
+  await page.getByLabel('Name', { exact: true }).fill('Taken');
+  await click('Save report');
+  await see(/^Another report has this name/, dialog);
+  await page.getByLabel('Replace another report').check();
+  await click('Save report');
+  await dialog.waitFor({ state: 'detached' });
+  await click('Save');
+  await see('Saving replaces this report, “Taken”.', dialog);
+  await click('Save report');
+  await dialog.waitFor({ state: 'detached' });
   assert.equal((await page.goto(`${server.url}/console/projects/shop`)).status(), 404);
   await audit('not-found');
   await follow('Open the console');
@@ -166,6 +261,14 @@ test('an erasure clears the shown and the remembered reports of every tab', asyn
   }
   await away.getByRole('link', { name: 'Events', exact: true }).click();
   await away.getByRole('link', { name: 'eve', exact: true }).waitFor();
+  const others = [];
+  for (const route of ['projects/shop/persons?id=eve', 'projects/shop/persons', 'query/shop?sql=SELECT+properties+FROM+persons', 'projects/shop/events?search=eve']) {
+    const tab = await newTab();
+    await tab.goto(`${server.url}/console/#/${route}`);
+    if (route.includes('/events')) await tab.locator('tbody tr', { has: tab.getByRole('link', { name: 'eve', exact: true }) }).getByRole('button').first().click();
+    await until(`${route} shows the person`, async () => (await tab.content()).includes(EMAIL));
+    others.push(tab);
+  }
   await open('projects/shop/persons?id=eve');
   await click('Erase person');
   await dialog.getByLabel('Also remove the bytes').uncheck();
@@ -173,6 +276,11 @@ test('an erasure clears the shown and the remembered reports of every tab', asyn
   await see('The person is hidden');
   await until('the open report has lost the person', async () =>
     (await showing.locator('tbody tr').count()) > 0 && !(await showing.content()).includes(EMAIL));
+  await see('No such person', others[0]);
+  for (const tab of others) {
+    await until(`${tab.url()} has lost the person`, async () => !(await tab.content()).includes(EMAIL));
+    await tab.close();
+  }
   for (const tab of [away, page]) {
     const held = Promise.withResolvers();
     await tab.route(/\/trend$/, (route) => held.resolve(route), { times: 1 });
@@ -198,6 +306,8 @@ test('a payload is shown, searched and downloaded as it is stored', async () => 
   await page.route(/last=250/, async (route) => route.fulfill({ body: `  ${await (await route.fetch()).text()}` }), { times: 1 });
   assert.equal(await downloaded('Download history NDJSON'), await server.cli('replay', '--record-key', '1001'));
   assert((await downloaded('Download history CSV')).includes(payload.replaceAll('"', '""')));
+  assert.equal(await fileName('Download history NDJSON'), 'history - record_key 1001.ndjson');
+  assert.equal(await fileName('Download history CSV'), 'history - record_key 1001.csv');
   await audit('history-downloads');
   await click('1001', rows.filter({ hasText: 'crm/leads' }));
   const shown = await dialog.locator('pre').textContent();

@@ -239,6 +239,8 @@ test('Compare’s Details has what was lost and gained, for one further request'
   await sendNews();
   await arrive(`projects/news?compare=previous&${WEEK}`);
   await shows(card('Campaigns').locator('td'), ['winter', '0', '↓ 100%', '0']);
+  await see('103 rows; the CSV has the top 100 and 2 more from the earlier period.', card('Pages'));
+  assert.equal((await downloaded('Download pages CSV')).trim().split('\n').length, 1 + 102);
   await press(button('Details', card('Referrers')));
   await press(button('Change', dialog));
   await shows(column(dialog, 4), ['↑ 8', '↓ 4', '↓ 9']);
@@ -289,7 +291,7 @@ test('long paths keep their end, and a file waits for its columns and is named f
   await click('Download pages details CSV');
   await dialog.locator('.csv[aria-busy]').waitFor();
   held.resolve();
-  assert.equal((await download).suggestedFilename(), 'pages details - 2025-03-24 to 2025-03-30.csv');
+  assert.match((await download).suggestedFilename(), /^pages details - 2025-03-24 to 2025-03-30 - Page is not .{38}…\.csv$/);
 });
 
 test('all time is not compared', async () => {
@@ -502,7 +504,7 @@ test('after a save, the page is the report just saved', async () => {
   async function save(name) {
     await click('Save');
     if (name) await page.getByLabel('Name', { exact: true }).fill(name);
-    else await page.getByLabel('Replace').check();
+    else await see('Saving replaces this report', dialog);
     await press(button('Save report'));
     await dialog.waitFor({ state: 'detached' });
   }

@@ -8,6 +8,26 @@ import { routeParams } from './route.js';
 
 const FORMULA = /^[\p{Cc} ]*[=+\-@]/u;
 const NUMERIC = /^(?!....-..-..)[" .$]*\d[\d" .,:/%+\-eE]*$/;
+/** A character can take three bytes, and a file's name has at most 255. */
+const FILTERS_LENGTH = 50;
+
+/** The part of a file's name that says which rows it has. @param {string[]} filters In words. */
+export function filtersInName(filters) {
+  const characters = [...filters.join(', ')];
+  return (
+    characters.slice(0, FILTERS_LENGTH).join('') + (characters.length > FILTERS_LENGTH ? '…' : '')
+  );
+}
+
+/** The page's filters as its chips word them, its search, and that of the button's dialog. @param {HTMLElement} target */
+function shownFilters(target) {
+  const chips = [...document.querySelectorAll('main .chip.filter')];
+  const inDialog = target.closest('dialog')?.querySelector('input')?.value.trim();
+  return [
+    ...chips.map((chip) => chip.getAttribute('title') ?? ''),
+    ...[routeParams().get('search'), inDialog].flatMap((text) => (text ? `search ${text}` : [])),
+  ];
+}
 
 /** @param {string} name Of the file, without its extension. @param {unknown[][]} lines */
 export const downloadCsv = (name, lines) =>
@@ -28,12 +48,14 @@ function cell(value) {
 /**
  * @param {string} name @param {string} label @param {string[]} title The parts of the file's name.
  * @param {() => Promise<unknown[][]>} load Gives the lines.
+ * @param {(target: HTMLElement) => string[]} [filters]
  */
-function downloadButton(name, label, title, load) {
+function downloadButton(name, label, title, load, filters = shownFilters) {
   /** @param {HTMLElement} target */
   async function save(target) {
     const saved = target.closest('article')?.dataset.report ?? routeParams().get('saved');
-    downloadCsv([saved, ...title].filter(Boolean).join(' - '), await load());
+    const parts = [saved, ...title, filtersInName(filters(target))];
+    downloadCsv(parts.filter(Boolean).join(' - '), await load());
   }
   return Object.assign(named(`${name} CSV`, button(label, save, 'switch csv')), {
     ariaLabel: `Download ${name} CSV`,
@@ -43,14 +65,22 @@ function downloadButton(name, label, title, load) {
 /** @param {Rows} rows */
 const loaded = async (rows) => (Array.isArray(rows) ? rows : rows());
 
-/** Downloads records with all their fields. @param {string} name Of the file. @param {Rows} rows @param {{ about?: string }} [file] What else its name says. */
-export const csvButton = (name, rows, { about = '' } = {}) =>
-  (!Array.isArray(rows) || rows.length > 0) &&
-  downloadButton(name, 'CSV', [name, about], async () => {
+/**
+ * Downloads records with all their fields.
+ * @param {string} name Of the file. @param {Rows} rows
+ * @param {{ about?: string, filters?: () => string[] }} [file] What else its name says.
+ */
+export function csvButton(name, rows, { about = '', filters } = {}) {
+  async function load() {
     const records = await loaded(rows);
     const columns = [...new Set(records.flatMap(Object.keys))];
     return [columns, ...records.map((row) => columns.map((column) => row[column]))];
-  });
+  }
+  return (
+    (!Array.isArray(rows) || rows.length > 0) &&
+    downloadButton(name, 'CSV', [name, about], load, filters)
+  );
+}
 
 /**
  * Downloads a report's table or chart with the headings and names that the page shows.

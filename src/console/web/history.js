@@ -239,9 +239,13 @@ function eventList(signal) {
     FILTERS.map(([, label], index) => field(label, inputs[index])),
     h('button', {}, 'Filter'),
   );
-  const csv = csvButton('history', () => exportRows(queryOf(params()), signal));
+  const inWords = () =>
+    FILTERS.flatMap(([name]) => (params()[name] ? `${name} ${params()[name]}` : []));
+  const csv = csvButton('history', () => exportRows(queryOf(params()), signal), {
+    filters: inWords,
+  });
   const lines = Object.assign(
-    button('NDJSON', () => downloadLines(queryOf(params()), signal), 'switch csv'),
+    button('NDJSON', () => downloadLines(queryOf(params()), inWords(), signal), 'switch csv'),
     { ariaLabel: 'Download history NDJSON', title: 'The stored lines, with their hashes' },
   );
   signal.addEventListener('abort', () => shown.abort());

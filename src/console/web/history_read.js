@@ -1,6 +1,7 @@
 // Reads pages and exports of the history, newest first.
 import { request } from './api.js';
 import { download, toast } from './components.js';
+import { filtersInName } from './csv.js';
 import { number } from './format.js';
 import { PAGE_ROWS } from './live.js';
 import { inWords } from './messages.js';
@@ -140,11 +141,15 @@ export async function exportRows(filter, signal) {
   return cut ? [...items, { event_id: cut }] : items;
 }
 
-/** Downloads what `tallyman replay` prints. If matches are left out, the file's name says so. @param {Json} filter @param {AbortSignal} signal */
-export async function downloadLines(filter, signal) {
+/**
+ * Downloads what `tallyman replay` prints. If matches are left out, the file's name says so.
+ * @param {Json} filter @param {string[]} inWords The filter, for the file's name. @param {AbortSignal} signal
+ */
+export async function downloadLines(filter, inWords, signal) {
   const { items, cut } = await readNewest(filter, signal, Infinity, ({ line }) => `${line}\n`);
+  const name = cut ? `history incomplete, newest ${items.length}` : 'history';
   download(
-    cut ? `history incomplete, newest ${items.length}.ndjson` : 'history.ndjson',
+    `${[name, filtersInName(inWords)].filter(Boolean).join(' - ')}.ndjson`,
     new Blob(items.reverse(), { type: 'application/x-ndjson' }),
   );
 }

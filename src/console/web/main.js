@@ -25,6 +25,7 @@ import {
 } from './components.js';
 import { closeDialog } from './dialog.js';
 import { div, h, replace, svg } from './dom.js';
+import { ignoreStrayClicks } from './double_click.js';
 import { filesView } from './files.js';
 import { capitalize } from './format.js';
 import { historyView } from './history.js';
@@ -71,6 +72,9 @@ const SECTIONS = [
     icon: 'M4 3h7l5 5v9H4zM11 3v5h5',
   },
 ];
+
+/** Besides the reports. */
+const PAGES_WITH_PERSONS = /^#\/(query|projects\/[^/]+\/(persons|events|rejected|quarantine))\b/;
 
 const app = /** @type {HTMLElement} */ (document.getElementById('app'));
 let currentView = new AbortController();
@@ -228,12 +232,20 @@ async function route() {
   }
 }
 
+/** Whether the page or one of its dialogs can show a person's data. */
+const canShowPerson = () =>
+  app.querySelector('.stack.result') !== null ||
+  [...app.querySelectorAll('[aria-current="page"]')].some((tab) =>
+    PAGES_WITH_PERSONS.test(tab.getAttribute('href') ?? ''),
+  );
+
 addEventListener('hashchange', route);
 addEventListener('sessionend', () =>
   showSignIn('Your session has ended. Sign in again to continue.'),
 );
-// A report on the screen can show the person too, and an open dialog their name.
-addEventListener('erasure', () => (app.querySelector('.stack.result') ? route() : refreshAll()));
+// Other pages keep their dialogs, which can hold a half-filled form or a secret that is shown once.
+addEventListener('erasure', () => (canShowPerson() ? route() : refreshAll()));
 // Another tab signed in or out.
 addEventListener('storage', (event) => event.key === TOKEN_KEY && !isShared && location.reload());
+ignoreStrayClicks();
 route();

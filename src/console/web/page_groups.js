@@ -12,13 +12,20 @@ const REFRESH_MS = 60000;
 export function pageGroupsCard(signal, project) {
   /** @returns {Promise<string[]>} */
   const load = async () => (await api(projectPath(project), { signal })).page_groups ?? [];
-  /** @param {FormData} data */
-  const action = (data) =>
-    api(projectPath(project), {
-      method: 'PATCH',
-      body: { page_groups: listOf(data.get('patterns')) },
-    });
-  const edit = async () =>
+  async function edit() {
+    let known = await load();
+    /** The order of the patterns matters, so two edits cannot be merged. @param {FormData} data */
+    async function action(data) {
+      const patterns = listOf(data.get('patterns'));
+      const stored = await load();
+      if (JSON.stringify(stored) !== JSON.stringify(known)) {
+        known = stored;
+        throw new Error(
+          `Not saved: the page groups were changed elsewhere, and are now ${stored.join(', ') || 'empty'}. Add any that you want to keep, then save again.`,
+        );
+      }
+      await api(projectPath(project), { method: 'PATCH', body: { page_groups: patterns } });
+    }
     ask(
       { title: 'Page groups', confirm: 'Save page groups', action },
       h(
@@ -31,9 +38,10 @@ export function pageGroupsCard(signal, project) {
       listField('Patterns', 'patterns', {
         rows: 8,
         placeholder: '/orders/:id\n/docs/*',
-        names: await load(),
+        names: known,
       }),
     );
+  }
   const list = live(
     signal,
     async () => {

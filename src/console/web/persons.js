@@ -79,7 +79,7 @@ function search(signal, project) {
       text() || filters().length
         ? empty(
             'No matching persons',
-            'The search reads IDs, and `email` and `name` in profiles. For any other profile value, add a filter.',
+            'The search looks for the whole text as typed, in any letter case, within IDs and the `email` and `name` in profiles. Try a single word. For any other profile value, add a filter.',
           )
         : empty('No persons yet', 'They appear with their first event.'),
     refreshMs: IDLE_MS,

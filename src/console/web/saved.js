@@ -1,6 +1,6 @@
 // A project's saved queries, and the dialog that saves a report.
 import { api, canSave, post, projectPath } from './api.js';
-import { button, card, checkbox, link, textField, toast } from './components.js';
+import { button, card, checkbox, link, textField, textOf, toast } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
 import { filterChange, filtersFrom } from './filters.js';
@@ -18,14 +18,42 @@ const savedPath = (project) => `${projectPath(project)}/saved-queries`;
 export const loadSaved = async (project, name, signal) =>
   (await api(`${savedPath(project)}/query`, { query: { name }, signal })).sql;
 
+/**
+ * The fields that name a report or query. Saving under the open one's name replaces it, and any other needs a tick.
+ * @param {string} noun @param {string | null} suggested @param {string | null | undefined} own The open one's name.
+ */
+function nameFields(noun, suggested, own) {
+  const name = textField('Name', 'name', { required: true, value: suggested });
+  const other = div('', checkbox(`Replace another ${noun} that has this name`, 'replace'));
+  const note = h(
+    'p',
+    { role: 'status' },
+    `Saving replaces this ${noun}, “${own}”. To save a copy, change the name.`,
+  );
+  /** @param {string | null} text */
+  function explain(text) {
+    other.hidden = text === own && Boolean(own);
+    note.hidden = !other.hidden;
+  }
+  name.addEventListener('input', ({ target }) =>
+    explain(textOf(/** @type {HTMLInputElement} */ (target))),
+  );
+  explain(suggested);
+  return {
+    fields: [name, note, other],
+    replaces: (/** @type {FormData} */ data) => data.get('name') === own || data.has('replace'),
+  };
+}
+
 /** @param {string} project @param {string} sql @param {string | null} name @param {(name: string) => void} saved */
 export function saveQuery(project, sql, name, saved) {
+  const { fields, replaces } = nameFields('query', name, name);
   /** @param {FormData} data */
   async function action(data) {
     const query = await post(savedPath(project), {
       name: data.get('name'),
       sql,
-      replace: data.has('replace'),
+      replace: replaces(data),
     });
     setParams({ saved: query.name, sql: '' });
     saved(query.name);
@@ -33,8 +61,7 @@ export function saveQuery(project, sql, name, saved) {
   }
   ask(
     { title: 'Save query', confirm: 'Save query', action },
-    textField('Name', 'name', { required: true, value: name }),
-    checkbox('Replace a query that has this name', 'replace'),
+    ...fields,
     h('p', { class: 'muted' }, 'Everyone who can query this project can open it.'),
   );
 }
@@ -144,6 +171,7 @@ export async function saveReport(project, kind, requestOf, update) {
   const grows = request.from && !request.to && request.interval && changed.includes('interval');
   if (grows && request.interval !== 'month')
     request.interval = kind === 'retention' ? 'month' : 'week';
+  const { fields, replaces } = nameFields('report', params.get('saved'), saved?.name);
   /** @param {FormData} data */
   async function action(data) {
     const name = String(data.get('name'));
@@ -152,15 +180,14 @@ export async function saveReport(project, kind, requestOf, update) {
       kind,
       request,
       measure,
-      replace: data.has('replace'),
+      replace: replaces(data),
     });
     update({ saved: name, ...(grows && { interval: request.interval }) });
     toast('Report saved. It is on the Saved tab.');
   }
   ask(
     { title: 'Save report', confirm: 'Save report', action },
-    textField('Name', 'name', { required: true, value: params.get('saved') }),
-    checkbox('Replace a report that has this name', 'replace'),
+    ...fields,
     h(
       'p',
       {},

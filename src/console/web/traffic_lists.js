@@ -248,7 +248,9 @@ export function listCard(result, lists, view, remark) {
       ? foldedEvents(rows, view)
       : { shown: rows.slice(0, ROWS_SHOWN), toggle: null };
   const details = () => showListDetails(result, list, view);
-  const cut = total > listed.length ? `; the CSV has the top ${listed.length}` : '';
+  const onlyEarlier = rows.length - listed.length;
+  const added = onlyEarlier > 0 ? ` and ${onlyEarlier} more from the earlier period` : '';
+  const cut = total > listed.length ? `; the CSV has the top ${listed.length}${added}` : '';
   const notes = [
     total > ROWS_SHOWN && `${count(total, 'row')}${cut}.`,
     lost > 0 && rows.length > ROWS_SHOWN && `${count(lost, 'earlier row')} fell to zero.`,
