@@ -522,7 +522,7 @@ export function analyticsTests() {
     await editor.fill('SELECT 2 -- unfinished');
     await click('Save');
     await click('Save query');
-    await dialog.getByRole('alert').waitFor();
+    await see(/^A saved query has this name/, dialog);
     await click('Cancel');
     await page.reload();
     assert.equal(await editor.inputValue(), 'SELECT 2 -- unfinished');

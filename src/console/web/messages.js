@@ -46,6 +46,7 @@ const PHRASES = [
     /^an exclusion cannot be a range.*/,
     'an exclusion cannot be a range: each is a rule of its own, so these two would leave out every number',
   ],
+  [/^another query has this name/, 'a saved query has this name'],
   [/; set replace to overwrite it$/, '. Choose another name, or tick “Replace” to overwrite it.'],
   [
     /^names does not apply to the source artifacts/,

@@ -19,16 +19,16 @@ export const loadSaved = async (project, name, signal) =>
   (await api(`${savedPath(project)}/query`, { query: { name }, signal })).sql;
 
 /**
- * The fields that name a report or query. Saving under the open one's name replaces it, and any other needs a tick.
- * @param {string} noun @param {string | null} suggested @param {string | null | undefined} own The open one's name.
+ * The fields that name a report. Saving under the open one's name replaces it, and any other needs a tick.
+ * @param {string | null} suggested @param {string | null | undefined} own The open one's name.
  */
-function nameFields(noun, suggested, own) {
+function nameFields(suggested, own) {
   const name = textField('Name', 'name', { required: true, value: suggested });
-  const other = div('', checkbox(`Replace another ${noun} that has this name`, 'replace'));
+  const other = div('', checkbox('Replace another report that has this name', 'replace'));
   const note = h(
     'p',
     { role: 'status' },
-    `Saving replaces this ${noun}, “${own}”. To save a copy, change the name.`,
+    `Saving replaces this report, “${own}”. To save a copy, change the name.`,
   );
   /** @param {string | null} text */
   function explain(text) {
@@ -45,15 +45,17 @@ function nameFields(noun, suggested, own) {
   };
 }
 
-/** @param {string} project @param {string} sql @param {string | null} name @param {(name: string) => void} saved */
+/**
+ * The editor may hold an unrelated text by now, so replacing even the opened query needs a tick.
+ * @param {string} project @param {string} sql @param {string | null} name @param {(name: string) => void} saved
+ */
 export function saveQuery(project, sql, name, saved) {
-  const { fields, replaces } = nameFields('query', name, name);
   /** @param {FormData} data */
   async function action(data) {
     const query = await post(savedPath(project), {
       name: data.get('name'),
       sql,
-      replace: replaces(data),
+      replace: data.has('replace'),
     });
     setParams({ saved: query.name, sql: '' });
     saved(query.name);
@@ -61,7 +63,8 @@ export function saveQuery(project, sql, name, saved) {
   }
   ask(
     { title: 'Save query', confirm: 'Save query', action },
-    ...fields,
+    textField('Name', 'name', { required: true, value: name }),
+    checkbox('Replace a query that has this name', 'replace'),
     h('p', { class: 'muted' }, 'Everyone who can query this project can open it.'),
   );
 }
@@ -171,7 +174,7 @@ export async function saveReport(project, kind, requestOf, update) {
   const grows = request.from && !request.to && request.interval && changed.includes('interval');
   if (grows && request.interval !== 'month')
     request.interval = kind === 'retention' ? 'month' : 'week';
-  const { fields, replaces } = nameFields('report', params.get('saved'), saved?.name);
+  const { fields, replaces } = nameFields(params.get('saved'), saved?.name);
   /** @param {FormData} data */
   async function action(data) {
     const name = String(data.get('name'));
