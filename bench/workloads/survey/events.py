@@ -28,10 +28,18 @@ REPORTS = {
                   f"days, arrayMin(days) first {EVENTS} AND event = '$pageview' GROUP BY distinct_id) "
                   "GROUP BY first, later")}
 REPEATS = 5
+PAGE_ROWS = 100_000  # the engine limits the size of a result
 
 
 def statement_seconds(s: Site, sql: str, repeats: int = 1) -> float:
     return s.engine_seconds(lambda: [s.server.sql(sql) for _ in range(repeats)]) / repeats
+
+
+def in_pages(s: Site, position: str, end: int, result_format: str) -> list[str]:
+    """Statements that together read all rows, whose `position` is spread evenly from 0 to `end`."""
+    pages = -(-s.size // PAGE_ROWS)
+    return [f"SELECT * {EVENTS} AND intDiv(({position}) * {pages}, {end}) = {page} FORMAT {result_format}"
+            for page in range(pages)]
 
 
 def measure_reads(s: Site) -> None:
@@ -92,8 +100,9 @@ def measure_exports(s: Site) -> None:
             raise RuntimeError("the export lacks events")
 
     for name, theirs, compress in ("parquet", "Parquet", "cat"), ("jsonl", "JSONEachRow", "gzip"):
-        select = shell(f'curl -fsS --unix-socket "$1" http://localhost/ -d "$2" | {compress} >/dev/null',
-                       s.server.data / "engine/engine.sock", f"SELECT * {EVENTS} FORMAT {theirs}")
+        script = f'for sql in "${{@:2}}"; do curl -fsS --unix-socket "$1" http://localhost/ -d "$sql"; done | {compress}'
+        select = shell(f"{script} >/dev/null", s.server.data / "engine/engine.sock",
+                       *in_pages(s, "toUInt32(received_at) % 86400", 86400, theirs))
         s.row(f"export_{name}", s.seconds(functools.partial(export, name)), "one_select", s.seconds(select))
 
 
@@ -115,7 +124,8 @@ def measure(minio: Minio, size: int) -> None:
     with site(minio, size) as s:
         s.row("identify", identifying, "plain_events", capture(s, 0))
         measure_reads(s)
-        measure_replay(s, statement_seconds(s, f"SELECT * {EVENTS} FORMAT JSONEachRow"))
+        pages = in_pages(s, "event_id - 1", size, "JSONEachRow")
+        measure_replay(s, sum(statement_seconds(s, sql) for sql in pages))
         s.compare_backups("events")
     with site(minio, size, "--query-table=off") as s:
         measure_exports(s)
