@@ -100,8 +100,8 @@ def measure_exports(s: Site) -> None:
             raise RuntimeError("the export lacks events")
 
     for name, theirs, compress in ("parquet", "Parquet", "cat"), ("jsonl", "JSONEachRow", "gzip"):
-        script = f'for sql in "${{@:2}}"; do curl -fsS --unix-socket "$1" http://localhost/ -d "$sql"; done | {compress}'
-        select = shell(f"{script} >/dev/null", s.server.data / "engine/engine.sock",
+        script = 'for sql in "${@:2}"; do curl -fsS --unix-socket "$1" http://localhost/ -d "$sql"; done'
+        select = shell(f"{script} | {compress} >/dev/null", s.server.data / "engine/engine.sock",
                        *in_pages(s, "toUInt32(received_at) % 86400", 86400, theirs))
         s.row(f"export_{name}", s.seconds(functools.partial(export, name)), "one_select", s.seconds(select))
 

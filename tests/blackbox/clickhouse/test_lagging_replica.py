@@ -76,7 +76,7 @@ def test_a_balancer_that_sends_every_first_sync_to_the_lagging_replica_is_overco
 
 
 def test_a_balancer_that_keeps_picking_a_frozen_replica_is_overcome(make_server, replicas):
-    """Its health checks take half a minute to fail. Here, it gets every first sync and two in three questions for a name."""
+    """Health checks fail only after half a minute. It gets every first sync, and two in three requests for a name."""
     def hold(parameters, body):
         is_first = "session_check" not in parameters
         if frozen and is_first and (body.startswith(b"SYSTEM SYNC") or b"AS server" in body and next(turns)):

@@ -444,7 +444,8 @@ def test_an_operator_s_change_to_one_project_keeps_the_sessions_of_the_others(en
         assert [stored_versions(site) for site in (first, last)] == kept
         assert [stored_events(site) for site in sites] == [3, 2, 3]
         # Only a checksum shows this change, and the first difference must not end the search.
-        alter("UPDATE properties = '{\"$pathname\":\"/d\"}' WHERE distinct_id = 'cy'", last, {"/a": 1, "/b": 1, "/d": 1})
+        alter("UPDATE properties = '{\"$pathname\":\"/d\"}' WHERE distinct_id = 'cy'", last,
+              {"/a": 1, "/b": 1, "/d": 1})
         assert listed(middle.report(), "pages") == {"/a": 1, "/d": 1}
         assert [stored_events(site) for site in sites] == [3, 2, 3]
 

@@ -5,8 +5,8 @@
  * collide, so a posting is only a hint; its absence is certain.
  *
  * Postings are collected in memory, at 16 bytes each and at most four for an event, and are stored
- * in the generation's summary (index_format.h). Only those in memory also know the block's last such
- * line. The caller provides any locking. */
+ * in the generation's summary (index_format.h). Only those in memory also know the block's last
+ * such line. The caller provides any locking. */
 #ifndef JOURNAL_INDEX_POSTINGS_H
 #define JOURNAL_INDEX_POSTINGS_H
 
