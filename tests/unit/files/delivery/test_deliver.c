@@ -77,8 +77,9 @@ static void make_control(void)
     snprintf(sql, sizeof sql,
              "CREATE TABLE projects(id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE);"
              "CREATE TABLE artifact_projects(project INTEGER PRIMARY KEY, sink TEXT NOT NULL,"
-             " directory TEXT NOT NULL); INSERT INTO projects VALUES(1, 'demo');"
-             "INSERT INTO artifact_projects VALUES(1, 'directory', '%s')",
+             " directory TEXT NOT NULL, settings TEXT NOT NULL);"
+             "INSERT INTO projects VALUES(1, 'demo');"
+             "INSERT INTO artifact_projects VALUES(1, 'directory', '%s', '{}')",
              place);
     assert_int_equal(db_open(path, SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE, 100, &db, &e), 0);
     assert_int_equal(db_exec(db, sql, &e), 0);
@@ -350,12 +351,8 @@ static void test_settings_park(void **state)
     if (db_open(path, SQLITE_OPEN_READWRITE, 100, &db, &e) != 0) {
         fail_msg("%s", e.text);
     }
-    assert_int_equal(db_exec(db,
-                             "ALTER TABLE artifact_projects ADD COLUMN settings TEXT NOT NULL"
-                             " DEFAULT '{}'; UPDATE artifact_projects SET settings ="
-                             " '{\"identifier\":\"same\"}'",
-                             &e),
-                     0);
+    assert_int_equal(
+        db_exec(db, "UPDATE artifact_projects SET settings = '{\"identifier\":\"same\"}'", &e), 0);
     assert_int_equal(run(), 0);
     assert_int_equal(delivery_view_read(data, slice_cstr(id), &v, &e), 0);
     assert_int_equal(v.state, DELIVERY_PARKED);
