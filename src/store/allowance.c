@@ -1,10 +1,12 @@
 /* The projects' counts of the day, and the file that lists the stopped ones. */
 #include "store/allowance.h"
 
+#include <errno.h>
 #include <stdlib.h>
 #include <sys/param.h>
 
 #include "base/array.h"
+#include "base/log.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "store/internal.h"
@@ -35,13 +37,17 @@ static struct allowances *loaded(struct store *s)
     struct allowances *all = &s->account.allowances;
     char path[OS_PATH_BYTES];
     struct buf text = {0};
+    struct err e = {0};
 
     if (all->loaded) {
         return all;
     }
     all->loaded = true;
-    if (path_join(path, s->data, "reserve/" STOPPED_FILE, NULL) == 0 &&
-        os_load_file(path, FILE_BYTES_MAX, &text, &(struct err){0}) == 0) {
+    int r = path_join(path, s->data, "reserve/" STOPPED_FILE, &e);
+    r = r != 0 ? r : os_load_file(path, FILE_BYTES_MAX, &text, &e);
+    if (r != 0 && e.os_errno != ENOENT) {
+        log_line(LOG_WARN, "store", "stopped projects get a new daily allowance: %s", e.text);
+    } else if (r == 0) {
         buf_put_char(&text, '\0');
         char *at = text.ptr;
         for (int64_t project; !text.failed && (project = strtoll(at, &at, 10)) > 0;) {

@@ -484,6 +484,8 @@ static void end_paused(void *ctx, int r)
 #define FILTER "SELECT project, uuid FROM receipts WHERE"
 /* Gauges are read again a second later. */
 #define GAUGES "SELECT ifnull(sum(pending_events)"
+/* Without this list, stopped projects get a new daily allowance; the log says so. */
+#define STOPPED "reserve/stopped"
 
 #define SWEEP(ops) sweep(ops, sizeof(ops) / sizeof *(ops))
 static void sweep(const struct told_op *ops, size_t n)
@@ -500,11 +502,18 @@ static void test_opening(void **state)
          begin_nothing,
          run_open,
          end_empty,
-         {QUIET, FILTER, GAUGES},
+         {QUIET, FILTER, GAUGES, STOPPED},
          false,
          0,
          2},
-        {"open a store", begin_file, run_open, end_same, {QUIET, FILTER, GAUGES}, false, 0, 2},
+        {"open a store",
+         begin_file,
+         run_open,
+         end_same,
+         {QUIET, FILTER, GAUGES, STOPPED},
+         false,
+         0,
+         2},
         {"open a reader", begin_open, run_reader, end_same, {QUIET}, false, 0, 0},
         {"close", begin_open, run_close, end_same, {QUIET}, false, 0, 0},
     };
@@ -536,8 +545,9 @@ static void test_going_forward(void **state)
         "DROP TABLE artifact_projects; PRAGMA user_version=2",
         "DELETE FROM delivery_ready; DELETE FROM project_counters",
     };
-    const struct told_op op = {"bring forward",         begin_file, run_open, end_same,
-                               {QUIET, FILTER, GAUGES}, false,      0,        2};
+    const struct told_op op = {
+        "bring forward", begin_file, run_open, end_same, {QUIET, FILTER, GAUGES, STOPPED},
+        false,           0,          2};
     (void)state;
     for (size_t i = 0; i < sizeof older / sizeof *older; i++) {
         struct world w = world;
@@ -555,7 +565,8 @@ static void test_jobs(void **state)
         {"put", begin_open, run_put, end_one_more, {QUIET}, false, 0, 0},
         {"put behind a merge", begin_merged, run_put, end_one_more, {QUIET}, false, 0, 0},
         {"undo", begin_open, run_undone, end_same, {QUIET}, false, 0, 0},
-        {"put what was rejected", begin_open, run_rejected, end_same, {QUIET}, false, 0, 0},
+        /* Without memory for its entry, a project goes uncounted for its daily allowance. */
+        {"put what was rejected", begin_open, run_rejected, end_same, {QUIET}, false, 0, 1},
         {"deliver", begin_open, run_deliver, end_two_less, {QUIET}, false, 0, 0},
         {"deliver here and there", begin_open, run_deliver_gap, end_two_less, {QUIET}, false, 0, 0},
         {"make a project", begin_open, run_project, end_project, {QUIET}, false, 0, 0},
@@ -566,7 +577,7 @@ static void test_jobs(void **state)
          begin_open,
          run_own_merge,
          end_same,
-         {QUIET, FILTER, GAUGES},
+         {QUIET, FILTER, GAUGES, STOPPED},
          false,
          0,
          6},
