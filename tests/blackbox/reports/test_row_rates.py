@@ -45,17 +45,18 @@ def seeming(site, events):
 
 
 def check_rows(site, lists, **filters):
-    """Returns the report, after checking the last row of each list."""
+    """Checks each list's last row, and its last with a length, since in a sample the former may be one bounce."""
     def traffic(**more):
         return site.call("get-traffic", "traffic", 200, PERIOD | {"filters": filters | more})
 
     report = traffic()
     for name in lists:
-        row = report[name][-1]
-        selected = traffic(**{FILTERS[name]: row["value"]})
-        assert selected["sample_share"] == report["sample_share"]
-        assert [row[rate] for rate in RATES] == [selected["current"][rate] for rate in RATES], (name, row)
-        assert row["session_seconds"] > 0
+        lasting = [row for row in report[name] if row["session_seconds"] > 0]
+        assert lasting, name
+        for row in {row["value"]: row for row in (lasting[-1], report[name][-1])}.values():
+            selected = traffic(**{FILTERS[name]: row["value"]})
+            assert selected["sample_share"] == report["sample_share"]
+            assert [row[rate] for rate in RATES] == [selected["current"][rate] for rate in RATES], (name, row)
     assert "failed on the session table" not in site.server.log
     return report
 

@@ -225,10 +225,10 @@ def test_the_memory_for_responses_is_bounded(server, stack):
 
     site = Site(server, pages=[f"/{n}" for n in range(20)])
     first = site.view(DAY | {"max_age_seconds": 30})
-    large = [site.request("POST", "trend", years(12, 1000 - n), site.viewer) for n in range(18)]
+    large = [site.request("POST", "trend", years(9, 1000 - n), site.viewer) for n in range(18)]
     assert max(len(response.body) for response in large) <= 1 << 20
     assert sum(len(response.body) for response in large) > 16 << 20
-    assert site.request("POST", "trend", years(12, 983), site.viewer).body == large[-1].body
+    assert site.request("POST", "trend", years(9, 983), site.viewer).body == large[-1].body
     assert site.view()["made_at"] > first["made_at"]
     # Each viewer of a response that is too large to share gets a run of their own.
     with frozen(server):
