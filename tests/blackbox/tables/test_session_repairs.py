@@ -118,11 +118,12 @@ def test_a_report_that_begins_while_the_table_is_being_emptied_counts_all_events
             clickhouse.sql(f"TRUNCATE TABLE {STORED}")
         return body
 
-    site, other = relayed(delay, "--clickhouse-readers", "file")
-    site.send(view("ann", 100), view("bob", 100))
+    # The whole table is emptied when a second project differs.
+    other, site = sorted(relayed(delay, "--clickhouse-readers", "file"), key=lambda each: each.name)
+    site.send(view("ann", 100), view("bob", 100), view("cat", 100))
     other.send(view("cat", 100))
     clickhouse.install_readers(site.server)
-    assert site.totals() == (2, 2, 2)
+    assert site.totals() == (3, 3, 3)
     changed.set()
     try:
         clickhouse.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'cat' SETTINGS mutations_sync = 1")
