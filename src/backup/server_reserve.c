@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "os/file.h"
+#include "os/identity.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 #include "json/read.h"
@@ -47,15 +48,15 @@ bool server_reserve_request(const char *data, const struct client_target *server
 
 struct search {
     const char *parent; /* of the new directory */
-    uint64_t device;
+    uint64_t space;
     struct client_target client;
 };
 
-static bool attach_if_on_device(const struct search *search, const char *data)
+static bool attach_if_on_same_disk(const struct search *search, const char *data)
 {
-    struct os_stat st;
+    uint64_t space = 0;
 
-    return os_stat(data, &st) == 0 && st.device == search->device &&
+    return os_space_of(data, &space) == 0 && space == search->space &&
            server_reserve_request(data, &search->client);
 }
 
@@ -65,21 +66,20 @@ static int try_neighbour(void *ctx, const char *name)
     const struct search *search = ctx;
 
     return path_join(data, search->parent, name, NULL) == 0 &&
-           !os_is_missing(data, "tallyman.sock") && attach_if_on_device(search, data);
+           !os_is_missing(data, "tallyman.sock") && attach_if_on_same_disk(search, data);
 }
 
 void server_reserve_find(const char *new_directory, const char *data, const char *verb)
 {
     char path[OS_PATH_BYTES];
-    struct os_stat st;
 
     (void)snprintf(path, sizeof path, "%s", new_directory);
     struct search search = {.parent = dirname(path), .client = {.verb = verb}};
-    if (os_stat(new_directory, &st) != 0 && os_stat(search.parent, &st) != 0) {
+    if (os_space_of(new_directory, &search.space) != 0 &&
+        os_space_of(search.parent, &search.space) != 0) {
         return;
     }
-    search.device = st.device;
-    if (!attach_if_on_device(&search, data)) {
+    if (!attach_if_on_same_disk(&search, data)) {
         (void)unsetenv("TALLYMAN_TOKEN"); /* a neighbour may belong to another user */
         (void)os_list(search.parent, try_neighbour, &search);
     }

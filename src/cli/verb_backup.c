@@ -7,6 +7,7 @@
 #include "cli/verbs.h"
 #include "config/config.h"
 #include "os/access.h"
+#include "os/identity.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "store/restore/backup_record.h"
@@ -24,8 +25,8 @@ static const char left_out[] =
 
 static bool shares_file_system(const struct backup *k)
 {
-    struct os_stat data, dir;
-    return os_stat(k->data, &data) == 0 && os_stat(k->dir, &dir) == 0 && data.device == dir.device;
+    uint64_t data = 0, dir = 0;
+    return os_space_of(k->data, &data) == 0 && os_space_of(k->dir, &dir) == 0 && data == dir;
 }
 
 static void print_json(const struct backup *k)

@@ -112,6 +112,18 @@ static int name_by_top(const char *path, uint32_t type, char out[OS_DISK_NAME_BY
     return r;
 }
 
+int os_space_of(const char *path, uint64_t *space)
+{
+    struct os_stat st;
+    struct os_disk disk;
+    int r = os_stat(path, &st);
+
+    if (r == 0) {
+        *space = os_disk(path, &disk) == 0 && disk.pool != 0 ? disk.pool : st.device;
+    }
+    return r;
+}
+
 int os_disk_name(const char *path, char out[OS_DISK_NAME_BYTES])
 {
     struct statfs fs;

@@ -31,6 +31,10 @@ struct os_file_id os_file_id_of(const char *path, int fd);
 /* Whether the path certainly leads to another file now, or to none. */
 bool os_is_displaced(const char *path, const struct os_file_id *id);
 
+/* Paths with the same number use up the same free space. It is the device's, except that Btrfs
+ * gives each subvolume a device number of its own. Returns 0 or -errno. */
+int os_space_of(const char *path, uint64_t *space) MUST_CHECK;
+
 #define OS_DISK_NAME_BYTES 96
 
 /* Names the file system that holds `path`, in one line that a reboot does not change. Network and

@@ -37,6 +37,7 @@ struct os_disk {
     uint64_t inodes, free_inodes; /* 0 and 0: it does not count them */
     uint64_t kind;                /* f_type of statfs(2) */
     uint64_t root_bytes;          /* ext4 keeps these for root, so they never count as free */
+    uint64_t pool;                /* the same for all subvolumes of one Btrfs; otherwise 0 */
 };
 
 /* Called for each entry of a directory ("." and ".." left out); non-zero stops and is returned by

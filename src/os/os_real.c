@@ -232,6 +232,13 @@ static int real_disk(const char *path, struct os_disk *out)
         if (out->kind == EXT4_SUPER_MAGIC && fs.f_bfree > fs.f_bavail) {
             out->root_bytes = blocks_bytes(fs.f_bfree - fs.f_bavail, block);
         }
+        /* The first half of its f_fsid comes from the UUID, and the second from the subvolume. */
+        if (out->kind == BTRFS_SUPER_MAGIC) {
+            uint32_t half;
+
+            memcpy(&half, &fs.f_fsid, sizeof half);
+            out->pool = (uint64_t)BTRFS_SUPER_MAGIC << 32 | half;
+        }
     }
     return got;
 }

@@ -11,6 +11,7 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "os/file.h"
+#include "os/identity.h"
 #include "os/os.h"
 
 #define MIB               (UINT64_C(1) << 20)
@@ -266,12 +267,12 @@ static void refresh_if_due(void)
 
 static bool is_on_data_disk(const char *dir)
 {
-    struct os_stat data, other;
+    uint64_t data = 0, other = 0;
 
     mutex_lock(&lock);
-    bool known = state.data != NULL && os_stat(state.data, &data) == 0;
+    bool known = state.data != NULL && os_space_of(state.data, &data) == 0;
     mutex_unlock(&lock);
-    return known && os_stat(dir, &other) == 0 && data.device == other.device; /* `dir` may hang */
+    return known && os_space_of(dir, &other) == 0 && data == other; /* `dir` may hang */
 }
 
 static int check_floor(uint64_t (*floor_of)(const struct disk_reserve *), uint64_t bytes,

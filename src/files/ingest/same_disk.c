@@ -7,6 +7,7 @@
 
 #include "base/text.h"
 #include "base/thread.h"
+#include "os/identity.h"
 #include "os/os.h"
 
 #define ENTRIES_MAX 256
@@ -15,7 +16,7 @@
 
 struct entry {
     char *directory; /* NULL: unused */
-    uint64_t data_device;
+    uint64_t data_space;
     uint64_t started_ns;
     bool probing; /* a thread is reading the members above */
     bool same;
@@ -34,13 +35,13 @@ static void init(void)
 static void *probe(void *ctx)
 {
     struct entry *entry = ctx;
-    struct os_stat st;
-    int r = os_stat(entry->directory, &st);
+    uint64_t space = 0;
+    int r = os_space_of(entry->directory, &space);
 
     mutex_lock(&lock);
     /* A missing directory's parent is no guide: it may be the mount point of an absent disk. */
     if (r == 0) {
-        entry->same = st.device == entry->data_device;
+        entry->same = space == entry->data_space;
     }
     entry->probing = false;
     cond_broadcast(&probed);
@@ -50,13 +51,11 @@ static void *probe(void *ctx)
 
 static void start_probe(struct entry *entry, const char *data)
 {
-    struct os_stat st;
     pthread_t thread;
 
-    if (os_stat(data, &st) != 0) {
+    if (os_space_of(data, &entry->data_space) != 0) {
         return;
     }
-    entry->data_device = st.device;
     if (thread_start(&thread, "same-disk", probe, entry) == 0) {
         (void)pthread_detach(thread);
         entry->probing = true;

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 from waiting import HANG_SECONDS, wait_for
 
-IMAGE_MIB = {"ext4": 64, "xfs": 320}
+IMAGE_MIB = {"ext4": 64, "xfs": 320, "btrfs": 512}
 
 
 def run(*words):
