@@ -423,9 +423,11 @@ def test_an_operator_s_changes_reach_the_reports(engine, unseen):
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("engine", engines(slow))
+@pytest.mark.parametrize("engine", [*engines(slow), *(pytest.param(e, marks=slow) for e in ("shards", "replicas"))])
 def test_an_operator_s_change_to_one_project_keeps_the_sessions_of_the_others(engine):
     with serving(engine, "--query-table", "on", env=EAGER) as server:
+        if engine == "shards":
+            server.sql = server.clickhouse.everywhere
         first, middle, last = sites = sorted((Site(server) for _ in range(3)), key=lambda site: site.name)
         server.allow_queries()
         for site in sites:
