@@ -1,23 +1,26 @@
 // A visitor of a site with ordinary pages follows a link and goes back, and the browser restores the page from memory.
 import assert from 'node:assert/strict'
 import { launch } from './browser.mjs'
-import { backListener, guideSnippet } from './printed.mjs'
+import { guideSnippet } from './printed.mjs'
 import { NOT_AUTOMATED, startApp } from './router_app.mjs'
 import { HANG_MS, Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 
-standalone("back button: a restored page is a view only with the guide's listener", async (world) => {
+standalone('back button: a restored page is a view, unless the site records its views itself', async (world) => {
   const server = new Tallyman(world.dir, 'back')
   world.closing.push(() => server.stop())
   await server.start()
   const browser = await launch({ backForwardCache: true })
   world.closing.push(() => browser.close())
   const { app, url } = await startApp(world)
-  const sites = [['plain', '', ['list', 'item']], ['listening', backListener(), ['list', 'item', 'list']]]
-  for (const [name, listener, expected] of sites) {
-    const snippet = guideSnippet(server.url, await server.project(name))
+  const sites = [
+    ['plain', '', '', ['list', 'item', 'list']],
+    ['own', 'capture_pageview: false, capture_pageleave: true,\n', "posthog.capture('$pageview')", ['list', 'item']],
+  ]
+  for (const [name, options, script, expected] of sites) {
+    const snippet = guideSnippet(server.url, await server.project(name), options)
     await server.cli('project', 'set', name, '--enrich')
-    app.get(`/${name}/:page`, (_, res) => res.send(`<!doctype html><title>Shop</title>${snippet}<script>${listener}
+    app.get(`/${name}/:page`, (_, res) => res.send(`<!doctype html><title>Shop</title>${snippet}<script>${script}
       addEventListener('pageshow', (event) => event.persisted && posthog.capture('restored'))</script><a href="item">Item</a>`))
     const stored = (event, count) => until(`${name} has ${count} of ${event}`, async () => {
       const rows = await server.query(`SELECT properties FROM events WHERE event = '${event}' ORDER BY timestamp`, name)

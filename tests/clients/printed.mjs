@@ -13,10 +13,6 @@ export function htmlSnippet(options = '') {
   return options ? code.replace(/( +)defaults: .*\n/, (line, indent) => line + indent + options) : code
 }
 
-// The guide's optional code for pages that the Back button restores.
-export const backListener = () =>
-  [...read('docs/guides/capture.md').matchAll(FENCE)].map(([, , code]) => code).find((code) => code.includes("'pageshow'"))
-
 function ofPage(where) {
   const text = read(where)
   const blocks = [...text.matchAll(FENCE)].map(([, language, code]) => ({ language, code }))
@@ -25,7 +21,6 @@ function ofPage(where) {
     .filter(({ language, code }) => BROWSER_LANGUAGE.test(language) || BROWSER_CODE.test(code))
     .filter(({ code }) => !code.includes('new EventSource(')) // reads the history, and sends nothing
     .filter(({ code }) => !code.includes('from "tallyman"')) // the history client has tests of its own
-    .filter(({ code }) => code !== backListener()) // back_button.mjs runs it
     .map(({ code }) => ({ code: /^\w+: /.test(code) ? htmlSnippet(code) : code }))
   // The manual prints the code that records views once, for the SDKs that need it.
   const router = snippets.find(({ code }) => code.includes('function recordView'))
@@ -63,7 +58,7 @@ export async function consoleSnippets(page, server, token, cookieless = false) {
   return all.filter(({ where }) => !/, (Node\.js|Python)$/.test(where))
 }
 
-export const guideSnippet = (url, token) => withToken(withAddress(htmlSnippet(), url), token)
+export const guideSnippet = (url, token, options) => withToken(withAddress(htmlSnippet(options), url), token)
 
 export const isUpload = ({ code }) => code.includes('new Uppy')
 

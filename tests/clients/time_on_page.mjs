@@ -1,7 +1,7 @@
 // Time on page when the browser restores a page from memory, and posthog-js's own figure includes the time away.
 import assert from 'node:assert/strict'
 import { launch } from './browser.mjs'
-import { backListener, guideSnippet } from './printed.mjs'
+import { guideSnippet, loaderSnippet } from './printed.mjs'
 import { NOT_AUTOMATED, startApp } from './router_app.mjs'
 import { HANG_MS, Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
@@ -30,8 +30,9 @@ standalone('time on page: a view counts once, without the time on other pages', 
   world.closing.push(() => browser.close())
   const { app, url } = await startApp(world)
 
-  for (const [name, listener] of [['plain', ''], ['listening', backListener()]]) {
-    const snippet = guideSnippet(server.url, await server.project(name))
+  // Only the guide's snippet records a restored page as a view.
+  for (const [name, listener] of [['plain', false], ['listening', true]]) {
+    const snippet = (listener ? guideSnippet : loaderSnippet)(server.url, await server.project(name))
     const stored = (event, count) => until(`${name} has ${count} of ${event}`, async () => {
       const rows = await server.query(`SELECT toUnixTimestamp64Milli(timestamp) / 1000 AS time, properties FROM events
         WHERE event = '${event}' ORDER BY timestamp`, name)
@@ -40,7 +41,7 @@ standalone('time on page: a view counts once, without the time on other pages', 
     const shown = []
     app.get(`/${name}/next`, (request, response) => shown.push({ response, restored: request.query.restored === 'true' }))
     app.get(`/${name}/:page`, (_, response) => response.send(
-      `<!doctype html><title>Shop</title><script>${PAGE_SCRIPT}</script>${snippet}<script>${listener}</script>${LINKS}`))
+      `<!doctype html><title>Shop</title><script>${PAGE_SCRIPT}</script>${snippet}${LINKS}`))
 
     const page = await browser.newPage()
     page.setDefaultTimeout(HANG_MS)

@@ -48,6 +48,9 @@ const snippets = (token, host, options) => ({
     script.src = options.api_host + '/static/array.js';
     if (document.currentScript) script.nonce = document.currentScript.nonce;
     document.head.appendChild(script);
+    addEventListener('pageshow', function (event) {
+      if (event.persisted && options.capture_pageview !== false) window.posthog.capture('$pageview');
+    });
   })('${token}', {
     ${allOptions(host, options).join(',\n    ')},
   });
