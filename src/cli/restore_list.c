@@ -46,7 +46,7 @@ static int print_backup(void *ctx, const struct listed *backup, const struct err
                           a->captured);
         }
         if (a->file_violations > 0) {
-            output_printf("%s", l->json ? ",\"incomplete\":true" : ", without damaged files");
+            output_printf("%s", l->json ? ",\"incomplete\":true" : ", incomplete");
         }
         if (a->held.known && (l->json || a->held.rows != a->captured)) {
             output_printf(l->json ? ",\"event_rows\":%" PRIu64 : ", holds %" PRIu64 " event rows",

@@ -58,7 +58,7 @@ def test_bad_files_are_named_left_out_and_given_up(make_server, workdir):
     assert (intact / "uploads" / missing.id).read_bytes() == missing.content
     assert "without files that were damaged" in tallyman("verify", "--backup", str(place)).stdout
     listed = tallyman("restore", str(place), "--list").stdout
-    assert ["without damaged files" in line for line in listed.splitlines()] == [True, False]
+    assert ["incomplete" in line for line in listed.splitlines()] == [True, False]
     assert "captured" not in listed
     restored = tallyman("restore", str(place), "--data", str(workdir / "partial"), "--verify")
     assert restored.returncode == 4 and "this backup lacks files" in restored.stderr
