@@ -26,7 +26,7 @@ export function setupTests() {
     assert.match(await snippet(), /^<script>/);
     for (const sdk of ['PostHog, HTML', 'PostHog, browser', 'Segment, browser']) {
       await choose('SDK', sdk);
-      assert.doesNotMatch(await snippet(), /\.(capture|track)\(/);
+      assert.doesNotMatch(await snippet(), /\.(capture|track)\((?!'\$pageview'\))/, 'it sends no sample event');
     }
   });
 
