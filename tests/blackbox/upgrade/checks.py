@@ -10,6 +10,7 @@ from site_0_2_0 import bucket_options
 from site_0_8_0 import run_setup
 from stored_text import holders
 from upgrade_support import assert_contains
+from waiting import wait_for
 
 both_copies = pytest.mark.parametrize("upgraded", ["data", "restored"], indirect=True)
 
@@ -71,6 +72,14 @@ def check_work_finishes(site, released):
     site.find("bob", 404)
     site.server.cli("query-table", "verify", check=0)
     assert not holders(site.server.data, ["device-2"])
+
+
+def check_the_visits_lack_the_erased_user(site, released):
+    """The released table of visits counts Bob. A backup has no such table, so it is built."""
+    expected = released["final_contents"]["traffic"]
+    assert expected["current"] != released["contents"]["traffic"]["current"]
+    wait_for(lambda: site.approximate_traffic()["current"]["visitors"] == expected["current"]["visitors"])
+    assert_contains(site.approximate_traffic(), expected, "traffic")
 
 
 def check_history_continues(server):

@@ -30,7 +30,7 @@ from site_0_1_0 import WEBHOOK_ADDRESS, destinations
 from site_0_2_0 import bucket_options
 from site_0_3_0 import PERIOD
 from site_0_8_0 import PROXIES, append_orders, run_setup
-from site_0_10_0 import Site
+from site_0_11_0 import ACCOUNTS, Site
 from upgrade_support import send
 from visit_checks import EAGER
 from waiting import HANG_SECONDS
@@ -79,6 +79,7 @@ saved-report run shop traffic --format csv
 saved-report run shop trend --format csv
 saved-report run shop funnel --format csv
 saved-report run shop retention --format csv
+saved-report run shop accounts --format csv
 saved-report run shop traffic --table pages --format spreadsheet
 schema shop
 query shop "select event, distinct_id from events order by event_id"
@@ -216,6 +217,13 @@ def write_reports(site):
                         check=0)
 
 
+def write_accounts(site):
+    for user, company in ("hana", "acme"), ("ivo", "acme"), ("jo", "globex"):
+        capture(site, "trial", user, **{"$groups": {"company": company}})
+    site.server.cli("column", "add", "shop", "$groups", check=0)
+    site.server.cli("saved-report", "save", "shop", "accounts", "trend", "--request", json.dumps(ACCOUNTS), check=0)
+
+
 def write_limited_key(server):
     succeed(server, "POST", "/v1/events", batch("invoice", event(1), source="invoices"))
     created = server.cli("key", "create", "--instance", "--name", "billing", "--scopes", "history:read,history:write",
@@ -295,6 +303,7 @@ def write_data(directory, proxy, minio):
         (directory / "export.ndjson").write_text(server.cli("replay", "--proof", check=0).stdout)
         stored["anonymous_file"] = write_upload_without_key(site)
         write_reports(site)
+        write_accounts(site)
         write_visits(site, stored)
         write_finished_work(server, stored)
         server.settle("shop")
@@ -308,7 +317,7 @@ def write_data(directory, proxy, minio):
         stored["limited_webhook"] = write_limited_webhook(site)
         stored["deleted_file"] = write_deleted_file(server)
         stored["waiting_file"] = write_file(server, "films", "trailer.txt", b"trailer")
-        server.cli("backup", "backup", check=0)
+        server.cli("backup", "backup", "--keep", "2", check=0)
         server.cli("backup", *options, check=0)
         for table in "sessions_v1", "visits_v1":
             assert site.table(f"SELECT count() > 0 FROM tallyman.{table} WHERE project = 'shop'") == ["1"], table

@@ -8,9 +8,7 @@ import upgrade_support as support
 from checks import check_history_continues, check_the_deleted_file_stays_deleted, check_work_finishes, open_whole
 from site_0_8_0 import PROXIES
 from site_0_10_0 import Site
-from upgrade_support import assert_contains
 from visit_checks import EAGER
-from waiting import wait_for
 
 RELEASED = support.recording("0.10.0")
 proxy, bucket, both_copies = checks.proxy, checks.bucket, checks.both_copies
@@ -19,14 +17,6 @@ proxy, bucket, both_copies = checks.proxy, checks.bucket, checks.both_copies
 @pytest.fixture
 def upgraded(workdir, proxy, request):
     yield from support.released_server("0.10.0", workdir, request.param, proxy.flags)
-
-
-def check_the_visits_lack_the_erased_user(site):
-    """The released table of visits counts Bob. A backup has no such table, so it is built."""
-    expected = RELEASED["final_contents"]["traffic"]
-    assert expected["current"] != RELEASED["contents"]["traffic"]["current"]
-    wait_for(lambda: site.approximate_traffic()["current"]["visitors"] == expected["current"]["visitors"])
-    assert_contains(site.approximate_traffic(), expected, "traffic")
 
 
 def check_uploads_without_a_key_can_continue(site):
@@ -46,7 +36,7 @@ def test_released_data_is_whole_and_unfinished_work_resumes(upgraded):
     if not upgraded.is_restored:
         shutil.rmtree(upgraded.data / "offsite/copy")  # it keeps erased data until the next backup to the bucket
     check_work_finishes(site, RELEASED)
-    check_the_visits_lack_the_erased_user(site)
+    checks.check_the_visits_lack_the_erased_user(site, RELEASED)
     check_the_deleted_file_stays_deleted(upgraded, RELEASED)
     check_uploads_without_a_key_can_continue(site)
     check_history_continues(upgraded)

@@ -20,9 +20,10 @@ PARTIAL_OFFSET = 3000
 
 
 def recording(release):
-    """What the release answered, except that the upgrade makes all of its projects require a key for uploads."""
+    """What the release answered, except that the upgrade to 0.11.0 makes all projects require a key for uploads."""
     text = (FIXTURES / f"{release}.json").read_text()
-    return json.loads(text if release == "interface" else re.sub(r'(require_key\\?": ?)false', r"\1true", text))
+    upgrade_closes = release == "first_build" or re.fullmatch(r"0\.(\d|10)\.\d+", release)
+    return json.loads(re.sub(r'(require_key\\?": ?)false', r"\1true", text) if upgrade_closes else text)
 
 
 def assert_contains(actual, expected, where):
