@@ -223,7 +223,7 @@ def test_a_deposed_node_does_not_delete_the_next_project_of_a_name(instance, hol
     a, client = instance.first(), instance.client()
     client.capture()
     client.settle()
-    holder.pattern = f"count.. AS n FROM {TABLE} WHERE project = '{client.name}' SETTINGS final = 0"
+    holder.pattern = f"AS highest FROM {TABLE} WHERE project = '{client.name}' SETTINGS final = 0"
     delete_project(client)
     wait_for(lambda: holder.held)
     a.stop()
@@ -242,7 +242,7 @@ def test_a_deposed_node_does_not_delete_the_next_project_of_a_name(instance, hol
     kept = client.capture()
     client.settle()
     statements, holder.pattern = len(holder.statements), "ALTER"
-    holder.released.set()  # The old node, which cannot learn of the takeover, now counts the new project's row.
+    holder.released.set()  # The old node cannot learn of the takeover, and its bound now covers the new row.
     wait_for(lambda: len(holder.statements) >= statements + 2)
     assert a.status["cluster"]["state"] == "unavailable"
     del proxy.finish_request
