@@ -12,6 +12,7 @@ import pytest
 
 from conftest import BINARY, ROOT, free_port, tallyman
 from waiting import HANG_SECONDS
+from world import SANITIZED
 
 ADDRESS = "127.0.0.1:8080"
 # `tallyman wait` also waits for quarantined events, which one page leaves for its next example.
@@ -54,6 +55,8 @@ def run_script(script, directory, seconds):
     """Returns the exit status, or None after a timeout. Ends any process that the script leaves behind."""
     environment = {"PATH": f"{pathlib.Path(BINARY).resolve().parent}:{os.environ['PATH']}", "HOME": str(directory),
                    "LD_PRELOAD": os.environ.get("LD_PRELOAD", "")}
+    if SANITIZED:  # the library lies beside the release build only
+        environment["TALLYMAN_ENGINE_LIBRARY"] = os.environ["TALLYMAN_ENGINE_LIBRARY"]
     with subprocess.Popen(["bash", "-c", script], cwd=directory, env=environment, stdin=subprocess.DEVNULL,
                           start_new_session=True) as shell:
         try:
