@@ -34,18 +34,18 @@ endif
 COMPILE_C = $(CCACHE) $(CC) -fdebug-prefix-map="$$PWD"=.
 PREFIX ?= /usr/local
 
-VERSION := 0.11.0
+VERSION := 0.12.0
 REVISION := $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
 WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
         -Wvla -Wcast-qual -Wswitch-enum -Wformat=2 -Wundef -Wpointer-arith
 # -g1 has the line numbers for stack traces, and compiles faster. For a debugger, add CFLAGS=-g3.
-CFLAGS_release := -O2 -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
+CFLAGS_release := -O2 -g1 -fhardened
 CFLAGS_asan := -O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
 CFLAGS_tsan := -O1 -g1 -fsanitize=thread -fno-omit-frame-pointer
 CFLAGS_cov := -O0 -g --coverage
 CFLAGS_fuzz := -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
-LDFLAGS_release := -Wl,-z,relro -Wl,-z,now
+LDFLAGS_release := -O2 -fhardened
 LDFLAGS_asan := -fsanitize=address,undefined
 LDFLAGS_tsan := -fsanitize=thread
 LDFLAGS_cov := --coverage
@@ -54,7 +54,7 @@ ifeq ($(V),fuzz)
 CC := clang
 endif
 
-ALL_CFLAGS := -std=c17 -D_GNU_SOURCE $(WARN) $(CFLAGS_$(V)) -Isrc -pthread $(CPPFLAGS) $(CFLAGS)
+ALL_CFLAGS := -std=c23 -fzero-init-padding-bits=all -D_GNU_SOURCE $(WARN) $(CFLAGS_$(V)) -Isrc -pthread $(CPPFLAGS) $(CFLAGS)
 ALL_LDFLAGS := -pthread $(LDFLAGS_$(V)) $(LDFLAGS)
 # BLAKE3: a system library where pkg-config finds one, else the official C and assembly, which Debian
 # ships in librust-blake3-dev. The assembly picks its instructions at run time.
@@ -219,7 +219,7 @@ UNIT_SRC := $(sort $(wildcard tests/unit/*/test_*.c tests/unit/*/*/test_*.c))
 UNIT_BIN := $(patsubst tests/unit/%.c,$(B)/unit/%,$(UNIT_SRC))
 
 # Optimizing the test cases would take longer than running them, and gold links in half the time.
-$(B)/obj/tests/unit/%.o: ALL_CFLAGS += -O0 -g1 -U_FORTIFY_SOURCE
+$(B)/obj/tests/unit/%.o: ALL_CFLAGS += -O0 -g1 -Wno-hardened
 TEST_LINKER := $(if $(shell command -v ld.gold),-fuse-ld=gold)
 
 define unit_rules
