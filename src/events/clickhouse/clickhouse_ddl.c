@@ -112,14 +112,11 @@ static void put_lines(struct buf *sql, const char *statements, const struct sql_
 
 static void put_keeper_check(struct buf *sql, const struct ddl_options *options)
 {
-    struct buf path = {0}, cluster = {0};
+    struct buf path = {0};
 
     put_keeper_path(&path, options);
-    statement_put_string(&cluster, slice_cstr(options->cluster));
-    put_lines(sql, "{{refuse another cluster}}",
-              SQL_VALUES({"path", .text = &path}, {"cluster", .text = &cluster}));
+    put_lines(sql, "{{refuse another cluster}}", SQL_VALUES({"path", .text = &path}));
     buf_free(&path);
-    buf_free(&cluster);
 }
 
 static void put_migration(struct buf *sql, const struct ddl_options *options,

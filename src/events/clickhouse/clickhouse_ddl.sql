@@ -2,11 +2,12 @@
 
 -- The paths lack the cluster's name, so a second cluster on the same Keeper would get replicas of the first one's
 -- tables. They cannot gain it: a new replica of existing tables would then stand alone.
+-- Only this server is asked, because a cluster's servers need not be able to sign in to each other.
 -- name: refuse another cluster
-SELECT throwIf(count() > 0, 'Keeper lists a replica of these tables that is not in this cluster. If another cluster
-has them, choose another --database. If that replica is retired, run SYSTEM DROP REPLICA')
-FROM system.zookeeper WHERE path = '{{path}}/persons_v1/replicas'
-AND name NOT IN (SELECT substitution FROM clusterAllReplicas({{cluster}}, system.macros) WHERE macro = 'replica');
+SELECT throwIf(count() > 0 AND countIf(name = getMacro('replica')) = 0,
+'Keeper lists replicas of these tables, and this server is not one of them. If another cluster has the tables, choose
+another --database. To add this server to their replicas, run these statements on a server that has the tables')
+FROM system.zookeeper WHERE path = '{{path}}/persons_v1/replicas';
 
 -- A TTL must not remove rows from one table before the comparison. The tombstones are copied because FINAL leaves
 -- them out.

@@ -34,6 +34,7 @@
 static const char describe_sql[] =
     "SELECT engine, engine_full, sorting_key, partition_key, uuid, serverUUID() AS server, "
     "toString(getSetting('insert_quorum')) AS quorum, "
+    "toUInt8(NOT getSetting('insert_allow_materialized_columns')) AS lost_settings, "
     "toUInt32(least(ifNull(total_rows, 0), 4000000000)) AS rows, "
     "toUInt8(comment = '" PRINTED_COMMENT "') AS printed, "
     "extract(comment, '^" REPLACES_COMMENT "([-0-9a-f]{36})') AS predecessor, " IN_TIME_ORDER
@@ -194,6 +195,12 @@ static void check_description(struct clickhouse *c, struct slice description, co
     char identity[IDENTITY_MAX], predecessor[IDENTITY_MAX];
     struct slice quorum;
     struct err e = {0};
+    /* Inserts would lose their settings too, such as the quorum. */
+    if (!c->to.embedded && statement_number(description, "lost_settings") != 0) {
+        clickhouse_block(r, "is behind a proxy that drops URL parameters; pass them all on, or "
+                            "connect to ClickHouse directly");
+        return;
+    }
     clickhouse_table_identity(description, "uuid", identity);
     clickhouse_table_identity(description, "predecessor", predecessor);
     bool replicated = strcmp(identity, IDENTITY_REPLICATED) == 0;

@@ -102,6 +102,9 @@ const struct fixed_setting fixed_settings[] = {
     {"input_format_parallel_parsing", "0", FOR_ROWS | FOR_ENGINE},
     {"date_time_input_format", "basic", FOR_ROWS | FOR_ENGINE},
 
+    /* Inserts need it. The table check reads it back, to learn whether a proxy drops settings. */
+    {"insert_allow_materialized_columns", "1", FOR_TABLE_CHECK},
+
     /* Tables and views. A view that ran as its definer would bypass the readers' row policies. */
     {"default_normal_view_sql_security", "INVOKER", SCHEMA},
     {"data_type_default_nullable", "0", SCHEMA},

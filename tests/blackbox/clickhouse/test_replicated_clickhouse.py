@@ -2,6 +2,7 @@
 plain table on a second server, and replication itself is not tested."""
 import itertools
 import re
+import urllib.parse
 
 import pytest
 from clickhouse_relay import Relay
@@ -70,22 +71,46 @@ def test_a_first_start_that_meets_an_empty_server_creates_no_table_there(make_se
 @pytest.mark.parametrize("options, path", [
     ([], "tallyman"), (["--migrate"], "tallyman"),
     (["--database", "eu", "--shard", "2", "--clickhouse-cluster", "all"], "eu-2")])
-def test_the_printed_statements_begin_by_refusing_the_tables_of_another_cluster(clickhouse, options, path):
-    """The test server has neither Keeper's table nor a cluster, so rows stand in for them."""
+def test_the_printed_statements_begin_by_refusing_the_tables_of_another_cluster(replica, options, path):
+    """The server is the replica `a`. It knows no cluster, so the statement can ask no other server."""
     def run(*registered):
-        keeper = (f"(SELECT '/clickhouse/tables/{path}/persons_v1/replicas' AS path, "
-                  f"arrayJoin(CAST({list(registered)}, 'Array(String)')) AS name)")
-        macros = "values('macro String, substitution String', ('replica', 'a'), ('replica', 'b'), ('shard', 'c'))"
-        return clickhouse.sql(first.replace("system.zookeeper", keeper).replace(
-            "clusterAllReplicas('main', system.macros)", macros))
+        for name in registered:
+            replica.sql(f"INSERT INTO system.zookeeper VALUES "
+                        f"('/clickhouse/tables/{path}/persons_v1/replicas', '{name}')")
+        try:
+            return replica.sql(printed.splitlines()[0])
+        finally:
+            replica.sql("TRUNCATE TABLE system.zookeeper")
 
     printed = tallyman("clickhouse", "ddl", "--cluster", "main", *options).stdout
-    first = printed.splitlines()[0]
     assert f"'/clickhouse/tables/{path}/persons_v1', " in printed
     assert run() == run("a") == run("a", "b") == "0"
-    for registered in ["x", "y"], ["a", "c"]:
-        with pytest.raises(AssertionError, match="DB::Exception: Keeper lists a replica"):
+    for registered in ["x"], ["x", "y"]:
+        with pytest.raises(AssertionError, match="DB::Exception: Keeper lists replicas"):
             run(*registered)
+
+
+class FilteringProxy(Relay):
+    """Passes on only the parameters in `allowed`, as chproxy does, or all if that is None."""
+    allowed = {"query", "database", "default_format", "session_id", "query_id"}
+
+    def _answer(self, conn, line, headers, body):
+        method, target, version = line.split(" ")
+        sent = urllib.parse.parse_qsl(urllib.parse.urlsplit(target).query, keep_blank_values=True)
+        kept = [pair for pair in sent if self.allowed is None or pair[0] in self.allowed]
+        return super()._answer(conn, f"{method} /?{urllib.parse.urlencode(kept)} {version}", headers, body)
+
+
+def test_the_status_blames_a_proxy_that_drops_settings(make_server, clickhouse):
+    with FilteringProxy(clickhouse) as proxy:
+        server = make_server("--clickhouse-url", proxy.url, "--clickhouse-user", "operator")  # with the usual settings
+        Client(server).capture()
+        wait_for(lambda: "a proxy that drops URL parameters" in server.cli("status").stderr,
+                 lambda: server.cli("status").stderr)
+        assert not proxy.inserts
+        proxy.allowed = None
+        server.settle()
+        assert clickhouse.sql("SELECT count() FROM tallyman.events_v2") == "1"
 
 
 def test_ddl_refuses_bad_options():

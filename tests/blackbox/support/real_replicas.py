@@ -55,6 +55,8 @@ listen replicas
   default-server check inter 1s on-marked-down shutdown-sessions
 """
 MEMBER = "  server {name} 127.0.0.1:{port}\n"
+# The test server lacks this table, which the first printed statement reads.
+KEEPER_TABLE = "CREATE TABLE IF NOT EXISTS system.zookeeper (path String, name String) ENGINE = Memory"
 LINK = "listen {name}\n  bind 127.0.0.1:{port}\n  server keeper 127.0.0.1:{keeper}\n"
 
 
@@ -113,9 +115,9 @@ def build_hooks(path):
 
 
 def printed_statements(*options):
-    """Those of `clickhouse ddl`, for one server. The test server has no system.zookeeper, which the first one reads."""
+    """Those of `clickhouse ddl`, for one server."""
     ddl = subprocess.check_output([BINARY, "clickhouse", "ddl", "--cluster", "main", *options], text=True)
-    return re.findall(r"^(?!--|.*system\.zookeeper).+", ddl.replace(" ON CLUSTER 'main'", ""), re.MULTILINE)
+    return [KEEPER_TABLE, *re.findall(r"^(?!--).+", ddl.replace(" ON CLUSTER 'main'", ""), re.MULTILINE)]
 
 
 class Replica(Shard):

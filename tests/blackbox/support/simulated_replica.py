@@ -2,6 +2,7 @@
 import pytest
 from conftest import free_port, tallyman
 from real_clickhouse import RealClickHouse
+from real_replicas import KEEPER_TABLE
 
 KEEPER = "<zookeeper><implementation>testkeeper</implementation></zookeeper><macros><replica>a</replica></macros>"
 
@@ -15,7 +16,10 @@ def replica(tmp_path_factory):
 
 
 def create(replica, database):
-    """The first statement reads system.zookeeper, which this server lacks."""
-    for sql in tallyman("clickhouse", "ddl", "--cluster", "main", "--database", database).stdout.splitlines()[1:]:
+    printed = tallyman("clickhouse", "ddl", "--cluster", "main", "--database", database).stdout
+    check, *statements = printed.splitlines()
+    replica.sql(KEEPER_TABLE)
+    assert replica.sql(check) == "0"
+    for sql in statements:
         assert "ON CLUSTER main" in replica.sql(f"SELECT formatQuery($s${sql}$s$)")
         replica.sql(sql.replace(" ON CLUSTER 'main'", ""))
