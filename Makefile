@@ -34,27 +34,52 @@ endif
 COMPILE_C = $(CCACHE) $(CC) -fdebug-prefix-map="$$PWD"=.
 PREFIX ?= /usr/local
 
+ifeq ($(V),fuzz)
+CC := clang-22
+endif
+
+C_STANDARD := -std=c23
+# Its name and major version, such as "GCC 16". Clang defines __GNUC__ too.
+COMPILER := $(shell echo __clang_major__ __GNUC__ | $(CC) -E -P -x c - 2>/dev/null | \
+                    awk '$$2 + 0 { print $$1 + 0 ? "Clang " $$1 : "GCC " $$2 }')
+ifneq ($(filter-out clean uninstall format c-standard,$(or $(MAKECMDGOALS),all)),)
+ifeq ($(shell echo '$(COMPILER)' | awk '$$2 >= ($$1 == "GCC" ? 16 : 22)'),)
+$(error Tallyman needs GCC 16 or Clang 22, but $(CC) is $(or $(COMPILER),missing or another compiler). \
+        See "Get GCC 16 and Node.js 26" in docs/install.md)
+endif
+endif
+
+ifeq ($(firstword $(COMPILER)),GCC)
+HARDEN := -fhardened
+# Without it, {0} clears only the first member of a union, and no padding. Clang clears both unasked.
+ZERO_PADDING := -fzero-init-padding-bits=all
+# -fhardened warns that _FORTIFY_SOURCE needs optimization.
+UNOPTIMIZED := -Wno-hardened
+else
+# Clang has no -fhardened. These are its parts that apply to every architecture.
+HARDEN := -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=3 -ftrivial-auto-var-init=zero -fstack-protector-strong \
+          -fstack-clash-protection -fPIE
+HARDEN_LINK := -pie -Wl,-z,relro,-z,now
+endif
+
 VERSION := 0.12.0
 REVISION := $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
 WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
         -Wvla -Wcast-qual -Wswitch-enum -Wformat=2 -Wundef -Wpointer-arith
 # -g1 has the line numbers for stack traces, and compiles faster. For a debugger, add CFLAGS=-g3.
-CFLAGS_release := -O2 -g1 -fhardened
+CFLAGS_release := -O2 -g1 $(HARDEN)
 CFLAGS_asan := -O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
 CFLAGS_tsan := -O1 -g1 -fsanitize=thread -fno-omit-frame-pointer
 CFLAGS_cov := -O0 -g --coverage
 CFLAGS_fuzz := -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
-LDFLAGS_release := -O2 -fhardened
+LDFLAGS_release := -O2 $(HARDEN) $(HARDEN_LINK)
 LDFLAGS_asan := -fsanitize=address,undefined
 LDFLAGS_tsan := -fsanitize=thread
 LDFLAGS_cov := --coverage
 LDFLAGS_fuzz := -fsanitize=fuzzer,address,undefined
-ifeq ($(V),fuzz)
-CC := clang
-endif
 
-ALL_CFLAGS := -std=c23 -fzero-init-padding-bits=all -D_GNU_SOURCE $(WARN) $(CFLAGS_$(V)) -Isrc -pthread $(CPPFLAGS) $(CFLAGS)
+ALL_CFLAGS := $(C_STANDARD) $(ZERO_PADDING) -D_GNU_SOURCE $(WARN) $(CFLAGS_$(V)) -Isrc -pthread $(CPPFLAGS) $(CFLAGS)
 ALL_LDFLAGS := -pthread $(LDFLAGS_$(V)) $(LDFLAGS)
 # BLAKE3: a system library where pkg-config finds one, else the official C and assembly, which Debian
 # ships in librust-blake3-dev. The assembly picks its instructions at run time.
@@ -130,7 +155,7 @@ ifneq ($(filter asan tsan,$(V)),)
 $(foreach l,$(filter-out base json history,$(LAYERS)),$(B)/obj/$(l)/%.o): ALL_CFLAGS += -O0
 endif
 
-# Neither -MMD nor ccache sees the files that the assembler embeds.
+# Neither -MMD nor ccache sees the files that the assembler embeds. #embed cannot be used inside a macro.
 $(B)/obj/console/console.o: $(wildcard src/console/web/*)
 $(B)/obj/api/operations/openapi.o: src/api/operations/openapi_routes.json
 SQL_OBJ := $(patsubst src/%.sql,$(B)/obj/%.o,$(shell find src -name '*.sql'))
@@ -141,7 +166,7 @@ $(B)/obj/base/blake3.o: ALL_CFLAGS += $(BLAKE3_CFLAGS)
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(COMPILE_C) -std=c17 -O2 -g -w $(filter -fsanitize=address%,$(CFLAGS_$(V))) $(BLAKE3_CFLAGS) $(CPPFLAGS) -c $< -o $@
+	$(Q)$(COMPILE_C) $(C_STANDARD) -O2 -g -w $(filter -fsanitize=address%,$(CFLAGS_$(V))) $(BLAKE3_CFLAGS) $(CPPFLAGS) -c $< -o $@
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.S $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,AS,$@)
@@ -151,7 +176,7 @@ $(patsubst %,$(B)/obj/%.o,http/head net/reply net/transfer tests/unit/net/test_t
 $(B)/obj/llhttp/%.o: $(LLHTTP_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(COMPILE_C) -std=c17 -w $(CFLAGS_$(V)) $(CFLAGS) $(LLHTTP_CFLAGS) $(CPPFLAGS) -c $< -o $@
+	$(Q)$(COMPILE_C) $(C_STANDARD) -w $(CFLAGS_$(V)) $(CFLAGS) $(LLHTTP_CFLAGS) $(CPPFLAGS) -c $< -o $@
 
 $(B)/obj/tests/%.o: tests/%.c $(B)/flags
 	@mkdir -p $(@D)
@@ -159,7 +184,8 @@ $(B)/obj/tests/%.o: tests/%.c $(B)/flags
 	$(Q)$(COMPILE_C) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
 
 # $(call require,LIBRARY,HEADER,CONDITION) checks the header that the compiler finds, which pkg-config may not know.
-require = echo '_Static_assert($(3), "too old");' | $(CC) $(CPPFLAGS) $(CFLAGS) -include $(2) -fsyntax-only -x c - || \
+require = echo 'static_assert($(3), "too old");' | \
+          $(CC) $(C_STANDARD) $(CPPFLAGS) $(CFLAGS) -include $(2) -fsyntax-only -x c - || \
           { echo 'Tallyman needs $(1) or later, with its headers. See docs/install.md.' >&2; exit 1; }
 
 # A changed compiler or flag rebuilds everything, except -Werror, which does not affect the output.
@@ -219,7 +245,7 @@ UNIT_SRC := $(sort $(wildcard tests/unit/*/test_*.c tests/unit/*/*/test_*.c))
 UNIT_BIN := $(patsubst tests/unit/%.c,$(B)/unit/%,$(UNIT_SRC))
 
 # Optimizing the test cases would take longer than running them, and gold links in half the time.
-$(B)/obj/tests/unit/%.o: ALL_CFLAGS += -O0 -g1 -Wno-hardened
+$(B)/obj/tests/unit/%.o: ALL_CFLAGS += -O0 -g1 $(UNOPTIMIZED)
 TEST_LINKER := $(if $(shell command -v ld.gold),-fuse-ld=gold)
 
 define unit_rules
@@ -287,14 +313,14 @@ $(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,files)
 $(B)/power/recorder.so: tests/power/recorder.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -std=c17 -D_GNU_SOURCE -O2 -g $(WARN) $(CPPFLAGS) $(CFLAGS) -fPIC -shared -o $@ $<
+	$(Q)$(CC) $(C_STANDARD) -D_GNU_SOURCE -O2 -g $(WARN) $(CPPFLAGS) $(CFLAGS) -fPIC -shared -o $@ $<
 
 # ---- preloaded to run the tests two years ahead ----
 $(B)/clock-ahead.so: tests/clock/ahead.c $(B)/flags
 	$(call say,LINK,$@)
-	$(Q)$(CC) -std=c17 -D_GNU_SOURCE -O2 -Wall -fPIC -shared -o $@ $<
+	$(Q)$(CC) $(C_STANDARD) -D_GNU_SOURCE -O2 -Wall -fPIC -shared -o $@ $<
 
-.PHONY: install uninstall deb compiled-in
+.PHONY: install uninstall deb compiled-in c-standard
 install: all
 install uninstall:
 	@B='$(B)' DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' packaging/install $@
@@ -303,6 +329,9 @@ deb:
 # Prints a source file of each library that is compiled into the programs.
 compiled-in:
 	@echo $(if $(BLAKE3_OBJ),$(BLAKE3_DIR)/blake3.c) $(if $(LLHTTP_OBJ),$(LLHTTP_DIR)/llhttp.c)
+# For the scripts that call a compiler themselves.
+c-standard:
+	@echo $(C_STANDARD)
 
 .PHONY: run demo run-cluster run-upload-app test test-integration test-full test-clients bench sabotage power tidy clean format
 run:
@@ -320,7 +349,7 @@ run-upload-app:
 	@$(MAKE) -s -j"$$(nproc)" $(B)/tallyman
 	@scripts/npm-install build/upload-app examples/upload-app
 	@TALLYMAN='$(B)/tallyman' APP_DATA="$${APP_DATA:-build/app-data}" \
-	    exec build/upload-app/node_modules/node/bin/node --disable-warning=ExperimentalWarning build/upload-app/start.mjs
+	    exec node build/upload-app/start.mjs
 test:
 	@scripts/test --tier $(or $(TIER),quick)
 test-integration:
@@ -338,7 +367,7 @@ power: $(B)/tallyman $(B)/tallyman-engine $(B)/power/recorder.so
 tidy:
 	@scripts/tidy
 format:
-	clang-format -i $$(git ls-files '*.c' '*.h')
+	clang-format-22 -i $$(git ls-files '*.c' '*.h')
 clean:
 	rm -rf build
 

@@ -334,8 +334,7 @@ class Tus(Server):
         self.home = settings.programs.parent / "bench-tus"
 
     def command(self):
-        return [self.home.resolve() / "node_modules" / "node" / "bin" / "node",
-                self.home.resolve() / "server.mjs", self.dir, self.port]
+        return ["node", self.home.resolve() / "server.mjs", self.dir, self.port]
 
     def check_files(self, size, whole):
         self.check_stored(size, whole)
@@ -345,7 +344,7 @@ PEERS = {peer.name: peer for peer in (Tallyman, Floor, Tus)}
 
 
 def install_tus(build):
-    """Node.js and the server, through npm."""
+    """The server, through npm."""
     subprocess.run([ROOT / "scripts" / "npm-install", pathlib.Path(build).resolve() / "bench-tus",
                     "bench/peers/tus"], check=True)
 

@@ -1,5 +1,4 @@
 // The application's own list of files. A deleted file has no owner, and keeps its path until all copies are gone.
-// @ts-expect-error The repository's type definitions are older than this module.
 import { DatabaseSync } from "node:sqlite";
 
 /** @typedef {{ id: string, owner: string, name: string, path: string }} StoredFile */
@@ -15,14 +14,16 @@ export function openFiles(location) {
      * bring back, that starts the deletion again. @param {StoredFile} file */
     add: (file) => db.prepare(`INSERT INTO files VALUES (:id, :owner, :name, :path)
                                ON CONFLICT DO UPDATE SET path = :path`).run(file),
-    /** @param {string} owner @returns {Pick<StoredFile, "id" | "name">[]} */
-    list: (owner) => db.prepare("SELECT id, name FROM files WHERE owner = ? ORDER BY rowid").all(owner),
-    /** @param {string} owner @param {string} id @returns {StoredFile | undefined} */
-    find: (owner, id) => db.prepare("SELECT * FROM files WHERE owner = ? AND id = ?").get(owner, id),
+    /** @param {string} owner */
+    list: (owner) => /** @type {Pick<StoredFile, "id" | "name">[]} */ (
+      db.prepare("SELECT id, name FROM files WHERE owner = ? ORDER BY rowid").all(owner)),
+    /** @param {string} owner @param {string} id */
+    find: (owner, id) => /** @type {StoredFile | undefined} */ (
+      db.prepare("SELECT * FROM files WHERE owner = ? AND id = ?").get(owner, id)),
     /** The ID stays, so that a late notice cannot list the file again. @param {string} id */
     hide: (id) => db.prepare("UPDATE files SET owner = NULL, name = NULL WHERE id = ?").run(id),
-    /** @returns {Pick<StoredFile, "id" | "path">[]} */
-    deleting: () => db.prepare("SELECT id, path FROM files WHERE owner IS NULL AND path IS NOT NULL").all(),
+    deleting: () => /** @type {Pick<StoredFile, "id" | "path">[]} */ (
+      db.prepare("SELECT id, path FROM files WHERE owner IS NULL AND path IS NOT NULL").all()),
     /** @param {string} id @param {string} path */
     forgetPath: (id, path) => db.prepare("UPDATE files SET path = NULL WHERE id = ? AND path = ?").run(id, path),
   };

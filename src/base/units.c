@@ -1,6 +1,7 @@
 /* Sizes and durations share one grammar. All arithmetic is in integers and checked for overflow. */
 #include "base/units.h"
 
+#include <stdckdint.h>
 #include <stdio.h>
 #include <strings.h>
 
@@ -83,16 +84,14 @@ static bool take_term(struct slice *text, const struct unit *units, uint64_t def
     }
     *value = 0;
     for (size_t i = 0; i < whole.len; i++) {
-        if (__builtin_mul_overflow(*value, 10, value) ||
-            __builtin_add_overflow(*value, whole.ptr[i] - '0', value)) {
+        if (ckd_mul(value, *value, 10) || ckd_add(value, *value, whole.ptr[i] - '0')) {
             return false;
         }
     }
     for (size_t i = fraction.len; i > 0; i--) {
         part = (part + (uint64_t)(fraction.ptr[i - 1] - '0') * factor) / 10;
     }
-    return !__builtin_mul_overflow(*value, factor, value) &&
-           !__builtin_add_overflow(*value, part, value);
+    return !ckd_mul(value, *value, factor) && !ckd_add(value, *value, part);
 }
 
 bool units_parse_size(struct slice text, uint64_t *bytes)

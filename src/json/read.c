@@ -6,6 +6,7 @@
  * text is. Answers: false or JSON_BAD. Nothing here stops the server or aborts. */
 #include "json/read.h"
 
+#include <stdckdint.h>
 #include <string.h>
 
 #include "base/ensure.h"
@@ -308,8 +309,7 @@ bool json_u64(struct slice v, uint64_t *out)
     uint64_t n = 0;
     for (; at < end && scan_is_digit(*at); at++) {
         unsigned digit = (unsigned)(*at - '0');
-        if (__builtin_mul_overflow(n, UINT64_C(10), &n) ||
-            __builtin_add_overflow(n, (uint64_t)digit, &n)) {
+        if (ckd_mul(&n, n, UINT64_C(10)) || ckd_add(&n, n, (uint64_t)digit)) {
             return false;
         }
     }

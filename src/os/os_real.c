@@ -19,6 +19,7 @@
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdckdint.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/eventfd.h>
@@ -197,7 +198,7 @@ static uint64_t blocks_bytes(uint64_t blocks, uint64_t block_bytes)
 {
     uint64_t bytes;
 
-    return __builtin_mul_overflow(blocks, block_bytes, &bytes) ? UINT64_MAX : bytes;
+    return ckd_mul(&bytes, blocks, block_bytes) ? UINT64_MAX : bytes;
 }
 
 static int real_free_space(const char *path, uint64_t *bytes)

@@ -6,12 +6,10 @@
 // About one document in five is damaged or breaks a rule of the I-JSON screen. The verdict never comes from how a
 // document was made: `verdict` decodes its bytes strictly, lets JSON.parse judge the syntax, and applies the rules that
 // JSON.parse does not know (duplicate names, lone surrogates, range, integers) to the tokens of the text.
-import { createRequire } from 'node:module';
+import canonicalize from 'canonicalize';
 import { createWriteStream } from 'node:fs';
 import { once } from 'node:events';
 import { join } from 'node:path';
-
-const canonicalize = createRequire(import.meta.url)('canonicalize');
 
 const seed = Number(process.env.SEED ?? Date.now() % 2 ** 31) >>> 0;
 let state = seed;

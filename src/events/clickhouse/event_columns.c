@@ -3,15 +3,13 @@
  * costs the space of the `raw` column. */
 #include "events/clickhouse/event_columns.h"
 
+#include <stdckdint.h>
 #include <strings.h>
 
 #include "base/timefmt.h"
 #include "json/read.h"
 
-#define TEXT_COLUMN(name, field)                                      \
-    {                                                                 \
-        {name, sizeof(name) - 1}, offsetof(struct queue_event, field) \
-    }
+#define TEXT_COLUMN(name, field) {{name, sizeof(name) - 1}, offsetof(struct queue_event, field)}
 
 static const struct {
     struct slice member;
@@ -104,7 +102,7 @@ bool event_columns_hold(const struct queue_event *ev, struct slice name, struct 
         return ev->has_timestamp_sent && is_same_time(text, ev->timestamp_sent_us);
     }
     if (slice_eq(name, SLICE("sent_at")) || slice_eq(name, SLICE("sentAt"))) {
-        return ev->has_sent_at && !__builtin_mul_overflow(ev->sent_at_ms, 1000, &sent_at_us) &&
+        return ev->has_sent_at && !ckd_mul(&sent_at_us, ev->sent_at_ms, 1000) &&
                is_same_time(text, sent_at_us);
     }
     if (!slice_eq(ev->type, SLICE("capture"))) {

@@ -16,6 +16,8 @@
  * server or aborts; sums that could overflow are checked. */
 #include "events/ingest/times.h"
 
+#include <stdckdint.h>
+
 #include "base/timefmt.h"
 
 #define US_PER_S   INT64_C(1000000)
@@ -449,8 +451,7 @@ static bool read_epoch(struct reader r, int64_t *us)
     const char *start = r.at;
     int64_t v = 0;
     while (at_digit(&r)) {
-        if (__builtin_mul_overflow(v, INT64_C(10), &v) ||
-            __builtin_add_overflow(v, (int64_t)(*r.at - '0'), &v)) {
+        if (ckd_mul(&v, v, INT64_C(10)) || ckd_add(&v, v, (int64_t)(*r.at - '0'))) {
             return false;
         }
         r.at++;

@@ -14,6 +14,8 @@
  * Power failure: nothing here is stored. Nothing fails; sums that overflow are out of range. */
 #include "events/ingest/times.h"
 
+#include <stdckdint.h>
+
 #define US_PER_S    INT64_C(1000000)
 #define S_PER_DAY   INT64_C(86400)
 #define KEPT_FROM_S (-INT64_C(2208988800)) /* 1900-01-01 */
@@ -24,8 +26,7 @@
 bool times_clocks_agree(int64_t sent_at_us, int64_t now_us)
 {
     int64_t skew;
-    return !__builtin_sub_overflow(sent_at_us, now_us, &skew) && skew < SKEW_MIN_US &&
-           skew > -SKEW_MIN_US;
+    return !ckd_sub(&skew, sent_at_us, now_us) && skew < SKEW_MIN_US && skew > -SKEW_MIN_US;
 }
 
 /* timestamp, corrected by the skew of the clock that sent_at shows. */
@@ -37,8 +38,7 @@ static int64_t corrected(const struct times_input *in, const char **note)
     if (!in->has_sent_at || in->ignore_sent_at) {
         return in->timestamp_us;
     }
-    if (__builtin_sub_overflow(in->sent_at_us, in->now_us, &skew) || skew > SKEW_MAX_US ||
-        skew < -SKEW_MAX_US) {
+    if (ckd_sub(&skew, in->sent_at_us, in->now_us) || skew > SKEW_MAX_US || skew < -SKEW_MAX_US) {
         *note = "skew_ignored";
         return in->timestamp_us;
     }
@@ -46,7 +46,7 @@ static int64_t corrected(const struct times_input *in, const char **note)
         return in->timestamp_us;
     }
     *note = "skew_corrected";
-    if (__builtin_sub_overflow(in->timestamp_us, skew, &t)) {
+    if (ckd_sub(&t, in->timestamp_us, skew)) {
         return in->timestamp_us; /* further out than any year that is kept, either way */
     }
     return t;
@@ -57,8 +57,7 @@ static int64_t before_receipt(const struct times_input *in)
 {
     int64_t us;
     int64_t t;
-    if (__builtin_mul_overflow(in->offset_ms, INT64_C(1000), &us) ||
-        __builtin_sub_overflow(in->now_us, us, &t)) {
+    if (ckd_mul(&us, in->offset_ms, INT64_C(1000)) || ckd_sub(&t, in->now_us, us)) {
         return INT64_MAX; /* out of range */
     }
     return t;

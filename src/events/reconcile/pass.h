@@ -8,10 +8,8 @@
 #include "store/queue/delivered.h"
 #include "store/sql.h"
 
-#define REVIEW_KIND(remedy)                                                                    \
-    {                                                                                          \
-        "deletion_needs_review", "The deletion of events is waiting for review", remedy, false \
-    }
+#define REVIEW_KIND(remedy) \
+    {"deletion_needs_review", "The deletion of events is waiting for review", remedy, false}
 
 /* ClickHouse's own mutations (ALTER TABLE) that delete events. */
 struct direct_deletions {
@@ -64,7 +62,7 @@ struct pass {
     struct {
         int64_t parts; /* a checksum of their names */
         bool due;
-    } * days; /* DELIVERED_DAYS of them */
+    } *days; /* DELIVERED_DAYS of them */
 };
 
 /* ---- pass_clickhouse.c and pass_sqlite.c: these expand `sql` with their own .sql file ---- */

@@ -11,8 +11,8 @@
 
 #define EXPORT_TYPE "\"tallyman/export/v1\""
 
-static const char *const proof_fields[] = {
-    [EXPORT_FIRST] = "first_proof", [EXPORT_LAST] = "last_proof"};
+static const char *const proof_fields[] = {[EXPORT_FIRST] = "first_proof",
+                                           [EXPORT_LAST] = "last_proof"};
 
 void log_export_put_proof(struct buf *out, enum log_export_end end, struct slice proof)
 {

@@ -4,7 +4,7 @@ import subprocess
 import tempfile
 
 import pytest
-from access_kit import PROGRAMS, node, program, sdk_client, use_tool
+from access_kit import PROGRAMS, install_programs, program, sdk_client, use_tool
 from capture_kit import Door, environment
 from capture_world import TABLE, Far
 from conftest import BINARY, SCRATCH, Server, free_port
@@ -83,7 +83,8 @@ def test_conformance(make_server, workdir, scenario):
     key = Door(server).call("POST", "/api/v1/keys", {}).json["token"]
     with program("key_proxy.mjs", port, server.port, KEY=key) as proxy:
         assert "ready\n" in proxy.stdout
-        result = subprocess.run([node(), PROGRAMS / "node_modules/.bin/conformance", "server", "--scenario", scenario,
+        install_programs()
+        result = subprocess.run(["node", PROGRAMS / "node_modules/.bin/conformance", "server", "--scenario", scenario,
                                  "--url", f"http://127.0.0.1:{port}/mcp"],
                                 cwd=workdir, capture_output=True, text=True, timeout=HANG_SECONDS)
     assert result.returncode == 0 and "SUCCESS" in result.stdout and " 0 failed" in result.stdout, result

@@ -245,8 +245,7 @@ def run(*command, **env):
 
 @pytest.mark.integration
 def test_clickhouse_client_for_node(shop, programs):
-    run(install("node22", "nodejs=22") + "/node", programs / "node_client.mjs",
-        f"http://127.0.0.1:{shop.server.listener}", shop.name, KEY=shop.password)
+    run("node", programs / "node_client.mjs", f"http://127.0.0.1:{shop.server.listener}", shop.name, KEY=shop.password)
 
 
 @pytest.mark.integration

@@ -19,7 +19,7 @@ def run_in_chromium(workdir, script, **variables):
     env = {**os.environ, **environment(), "TALLYMAN": str(BINARY), "CHROMIUM": browser, "WORK": str(workdir),
            **variables}
     # timeout signals the whole process group, which includes the server.
-    subprocess.run(["timeout", "1800", "node_modules/node/bin/node", "--test-reporter=spec", script],
+    subprocess.run(["timeout", "1800", "node", "--test-reporter=spec", script],
                    cwd=ROOT / "build/console", env=env, check=True)
 
 

@@ -33,7 +33,7 @@ console.log(n);
 def posthog_node(site):
     subprocess.run([ROOT / "scripts/npm-install", "build/capture-demo", "examples/capture-demo"], check=True,
                    timeout=HANG_SECONDS)
-    command = ["node_modules/node/bin/node", "--input-type=module", "-e", SENDER, site.token, site.server.url]
+    command = ["node", "--input-type=module", "-e", SENDER, site.token, site.server.url]
     with subprocess.Popen(command, cwd=ROOT / "build/capture-demo", stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                           text=True) as node:
         try:

@@ -40,19 +40,17 @@ def use_tool(door, token, *call, target="/mcp", **arguments):
 
 
 @functools.cache
-def node():
-    """Installs the packages, and returns the path of Node.js 22."""
+def install_programs():
     with open(ROOT / "build/access.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         subprocess.run([ROOT / "scripts/npm-install", PROGRAMS, "tests/access"], check=True, timeout=HANG_SECONDS)
-    return subprocess.check_output([ROOT / "scripts/conda-install", "node22", "nodejs=22"], text=True,
-                                   timeout=HANG_SECONDS).strip() + "/node"
 
 
 @contextlib.contextmanager
 def program(name, *args, **env):
     """Runs until the block ends, or for five minutes, so that no read from it can hang."""
-    process = subprocess.Popen([node(), PROGRAMS / name, *map(str, args)], stdin=subprocess.PIPE,
+    install_programs()
+    process = subprocess.Popen(["node", PROGRAMS / name, *map(str, args)], stdin=subprocess.PIPE,
                                stdout=subprocess.PIPE, text=True, env={**os.environ, **env})
     watchdog = threading.Timer(300, process.kill)
     watchdog.start()
