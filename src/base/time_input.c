@@ -31,6 +31,12 @@ static bool respell(struct slice text, char *out, size_t size)
 {
     size_t sign = SECONDS_LEN;
 
+    if (text.len > SECONDS_LEN && text.ptr[DATE_LEN] == ' ' && text.ptr[text.len - 1] == 'Z') {
+        int n = snprintf(out, size, "%.*s+00:00", (int)text.len - 1, text.ptr);
+
+        out[DATE_LEN] = 'T';
+        return (size_t)n == text.len - 1 + OFFSET_LEN && (size_t)n < size;
+    }
     while (sign < text.len && text.ptr[sign] != '+' && text.ptr[sign] != '-') {
         sign++;
     }

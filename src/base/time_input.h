@@ -11,8 +11,9 @@
 bool time_input_parse(struct slice text, struct instant *out);
 /* Rounds the time up to the milliseconds that observed_at has, and keeps it within their range. */
 uint64_t time_input_observed_ms(struct instant time);
-/* Rewrites a time that ends in an offset (+HH:MM, +HHMM or +HH) as UTC, with the same digits of a
- * fraction. False for any other text, and if the result is outside the years 1 to 9999. */
+/* Rewrites a time that ends in an offset (+HH:MM, +HHMM or +HH), or that has a space for its T and
+ * ends in Z, as UTC, with the same digits of a fraction. False for any other text, and if the
+ * result is outside the years 1 to 9999. */
 bool time_input_to_utc(struct slice text, char out[TIME_INPUT_UTC_MAX + 1]);
 
 #endif
