@@ -10,7 +10,6 @@
 #include "cli/data_directory.h"
 #include "cluster/membership.h"
 #include "config/config.h"
-#include "events/clickhouse/reconcile_request.h"
 #include "files/package/recheck.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -178,11 +177,11 @@ static bool explain_removals(struct command *c, struct slice status)
 
     (void)json_member(status, SLICE("problems"), &list);
     for (struct json_iter it = json_iter_array(list); json_next_element(&it, &problem);) {
-        struct slice remedy = api_text(problem, "remedy");
+        struct slice adoption = api_text(problem, "adoption");
         struct slice project = api_text(problem, "subject"), detail = api_text(problem, "detail");
 
-        if (slice_eq(remedy, slice_cstr(adoption_remedy)) ||
-            (slice_eq(remedy, slice_cstr(decision_remedy)) && command_has(c, "reviewed"))) {
+        if (slice_eq(adoption, SLICE("deletes")) ||
+            (slice_eq(adoption, SLICE("deletes_if_reviewed")) && command_has(c, "reviewed"))) {
             output_error(c->target.verb, "deletes in project %.*s: %.*s", (int)project.len,
                          project.ptr, (int)detail.len, detail.ptr);
             any = true;

@@ -169,8 +169,10 @@ static void put_preview(struct call *call)
 
     jw_array(call->out, "removals");
     for (const struct problem *x = p->problems; x < p->problems + p->count; x++) {
-        if (x->kind->remedy == adoption_remedy ||
-            (x->kind->remedy == decision_remedy && call_input(call, "reviewed")->number != 0)) {
+        enum adoption_effect effect = reconcile_adoption_effect(x);
+
+        if (effect == ADOPTION_DELETES ||
+            (effect == ADOPTION_DELETES_IF_REVIEWED && call_input(call, "reviewed")->number != 0)) {
             jw_object(call->out, NULL);
             jw_cstr(call->out, "project", x->subject);
             jw_cstr(call->out, "detail", x->detail);

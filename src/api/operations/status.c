@@ -13,6 +13,7 @@
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "cluster/node.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/parts/guard.h"
 #include "files/package/delivery.h"
 #include "history/journal/seal/seal.h"
@@ -446,6 +447,8 @@ static void put_cluster(struct buf *b, struct node *node)
 
 void manage_put_problem(void *out, const struct problem *p)
 {
+    enum adoption_effect adoption = reconcile_adoption_effect(p);
+
     jw_object(out, NULL);
     jw_cstr(out, "code", p->kind->code);
     jw_bool(out, "critical", p->kind->critical);
@@ -453,6 +456,9 @@ void manage_put_problem(void *out, const struct problem *p)
     jw_cstr(out, "subject", p->subject);
     jw_cstr(out, "detail", p->detail);
     jw_cstr(out, "remedy", p->kind->remedy);
+    if (adoption != ADOPTION_KEEPS) {
+        jw_cstr(out, "adoption", adoption == ADOPTION_DELETES ? "deletes" : "deletes_if_reviewed");
+    }
     jw_end_object(out);
 }
 
@@ -581,6 +587,8 @@ const struct field manage_problem_fields[] = {
     FIELD(TEXT, "subject", "What it concerns; may be empty"),
     FIELD(TEXT, "detail", "The cause"),
     FIELD(TEXT, "remedy", "What to do"),
+    FIELD(TEXT, "adoption", "Set if adoption deletes these events: deletes or deletes_if_reviewed",
+          .optional = true),
     {0}};
 
 static const struct field status_output[] = {

@@ -145,8 +145,9 @@ static void locate_syntax_error(struct attempt *a)
     struct manage_query *q = a->q;
     struct slice written = sql_trim(buf_slice(&q->sql));
     char reason[GATE_REASON_BYTES];
+    unsigned code;
 
-    if (gate_text(written, reason)) {
+    if (gate_text(written, reason, &code)) {
         (void)post_for(a, EVENTS_DATABASE, GATE_EXPLAIN, written, "TSVRaw", TREE_BYTES_MAX);
     }
     if (!q->text.failed) {
@@ -160,9 +161,10 @@ static bool passes_gate(void *ctx, struct slice sql)
     struct attempt *a = ctx;
     char reason[GATE_REASON_BYTES], views[DATABASE_NAME_BYTES];
     struct buf message = {0};
+    unsigned code;
 
     database_of_views(a->q->m->query.readers->writer.database, views);
-    if (gate_text(sql, reason)) {
+    if (gate_text(sql, reason, &code)) {
         if (!post(a, GATE_EXPLAIN, sql, "TSVRaw", TREE_BYTES_MAX)) {
             if (a->q->clickhouse == CODE_SYNTAX_ERROR) {
                 locate_syntax_error(a);
@@ -174,7 +176,6 @@ static bool passes_gate(void *ctx, struct slice sql)
             return true;
         }
     }
-    unsigned code = gate_code(reason);
     buf_printf(&message, "Code: %u. DB::Exception: %s. (%s)", code, reason, code_name(code));
     manage_query_refused(a->q, 403, 0, buf_slice(&message));
     buf_free(&message);

@@ -13,6 +13,13 @@ const char decision_remedy[] =
     "`tallyman sinks adopt --reviewed` deletes the uncertain events of all projects, and `tallyman "
     "sinks adopt --abandon-events` keeps them.";
 
+enum adoption_effect reconcile_adoption_effect(const struct problem *p)
+{
+    return p->kind->remedy == adoption_remedy   ? ADOPTION_DELETES
+           : p->kind->remedy == decision_remedy ? ADOPTION_DELETES_IF_REVIEWED
+                                                : ADOPTION_KEEPS;
+}
+
 struct reconcile_requests reconcile_requests;
 atomic_uint reconcile_rollbacks;
 _Atomic enum review_decision reconcile_decision;

@@ -3,10 +3,14 @@
 #ifndef CLICKHOUSE_RECONCILE_REQUEST_H
 #define CLICKHOUSE_RECONCILE_REQUEST_H
 
+#include "base/problem.h"
 #include "worker/job.h"
 
 /* Of the problems that list the removals which wait for `tallyman sinks adopt`. */
 extern const char adoption_remedy[], decision_remedy[];
+/* Whether `tallyman sinks adopt` deletes the events that a problem counts. */
+enum adoption_effect : uint8_t { ADOPTION_KEEPS, ADOPTION_DELETES, ADOPTION_DELETES_IF_REVIEWED };
+enum adoption_effect reconcile_adoption_effect(const struct problem *p);
 
 /* The operator's decision on rows that a request may cover, although no event ID shows that. */
 enum review_decision { DECISION_NONE, DECISION_DELETE, DECISION_KEEP };

@@ -35,8 +35,6 @@ SQL_FILE(replica_survey_sql, "src/events/clickhouse/replica_survey.sql");
 #define SUSPICION_NS       (3 * NS_PER_S)
 #define NAME_BYTES         64
 #define FINDINGS_BYTES     300
-#define HAS_UNREPLICATED   "has an unreplicated "
-#define NOT_IN_KEEPER      "does not replicate "
 
 static const char *const tables[] = {EVENTS_TABLE, PERSONS_TABLE, PERSON_IDS_TABLE, SESSIONS_TABLE};
 #define TABLE_COUNT (sizeof tables / sizeof *tables)
@@ -62,6 +60,7 @@ static struct survey {
     atomic_bool suspects;              /* one is incomplete, or has refused a table since */
     atomic_bool has_findings;          /* the problem is listed */
     char unreplicated[FINDINGS_BYTES]; /* the finding of such a table, or ""; under text_lock */
+    char unreplicated_at[NAME_BYTES];  /* the replica that has this table; under `running` */
     pthread_mutex_t running;
 } surveys[SHARDS_MAX];
 static pthread_mutex_t text_lock = PTHREAD_MUTEX_INITIALIZER;
@@ -78,7 +77,8 @@ struct surveyor {
     struct sink_result result;
     unsigned expected;
     char findings[FINDINGS_BYTES], unreplicated[FINDINGS_BYTES];
-    char earlier[FINDINGS_BYTES]; /* `unreplicated` of the previous survey */
+    char unreplicated_at[NAME_BYTES];
+    bool keeper_agrees; /* it names the replica of the previous survey's unreplicated table */
 };
 
 static void create_locks(void)
@@ -146,8 +146,9 @@ static void put_tables(struct buf *text, const char *before, unsigned set)
     }
 }
 
-/* Adds a finding, unless that replica has one. `row` has its name. */
-static void note_finding(struct surveyor *v, struct slice row, const char *lacks, unsigned lacking,
+/* Adds a finding, unless that replica has one. `row` has its name. True if it added a finding for
+ * the replica of the previous survey's unreplicated table. */
+static bool note_finding(struct surveyor *v, struct slice row, const char *lacks, unsigned lacking,
                          unsigned unreplicated)
 {
     char name[NAME_BYTES], subject[NAME_BYTES + 16];
@@ -159,18 +160,21 @@ static void note_finding(struct surveyor *v, struct slice row, const char *lacks
     }
     (void)snprintf(subject, sizeof subject, "replica %s ", name);
     buf_put_cstr(&text, subject);
-    put_tables(&text, HAS_UNREPLICATED, unreplicated);
+    put_tables(&text, "has an unreplicated ", unreplicated);
     buf_put_cstr(&text, unreplicated != 0 && lacking != 0 ? " and " : "");
     put_tables(&text, lacks, lacking);
     buf_put_char(&text, '\0');
-    if (!text.failed && strstr(v->findings, subject) == NULL) {
+    bool adds = !text.failed && strstr(v->findings, subject) == NULL;
+    if (adds) {
         (void)snprintf(v->findings + used, sizeof v->findings - used, "%s%s", used != 0 ? "; " : "",
                        text.ptr);
         if (unreplicated != 0) {
             (void)snprintf(v->unreplicated, sizeof v->unreplicated, "%s", text.ptr);
+            memcpy(v->unreplicated_at, name, strlen(name) + 1);
         }
     }
     buf_free(&text);
+    return adds && strcmp(name, survey_of(v->c)->unreplicated_at) == 0;
 }
 
 static void name_incomplete(struct surveyor *v, struct sample *samples, unsigned count)
@@ -197,16 +201,9 @@ static void name_incomplete(struct surveyor *v, struct sample *samples, unsigned
 /* A survey can miss a server. Its unreplicated table counts for as long as Keeper agrees. */
 static void keep_earlier_finding(struct surveyor *v)
 {
-    const char *end = strstr(v->earlier, HAS_UNREPLICATED);
-    char finding[FINDINGS_BYTES + sizeof NOT_IN_KEEPER];
-
-    if (v->unreplicated[0] != '\0' || end == NULL) {
-        return;
-    }
-    (void)snprintf(finding, sizeof finding, "%.*s" NOT_IN_KEEPER, (int)(end - v->earlier),
-                   v->earlier);
-    if (strstr(v->findings, finding) != NULL) {
-        memcpy(v->unreplicated, v->earlier, sizeof v->unreplicated);
+    if (v->unreplicated[0] == '\0' && v->keeper_agrees) {
+        (void)replica_survey_unreplicated(&v->c->to, v->unreplicated, sizeof v->unreplicated);
+        memcpy(v->unreplicated_at, survey_of(v->c)->unreplicated_at, NAME_BYTES);
     }
 }
 
@@ -219,8 +216,9 @@ static void name_from_keeper(struct surveyor *v, struct sample *samples, unsigne
     }
     if (s < samples + count && ask(v, "{{replicas that lack tables in keeper}}", s->session)) {
         for (struct slice rest = buf_slice(&v->rows), row; statement_next_row(&rest, &row);) {
-            note_finding(v, row, NOT_IN_KEEPER,
-                         v->expected & ~(unsigned)statement_number(row, "replicated"), 0);
+            v->keeper_agrees |=
+                note_finding(v, row, "does not replicate ",
+                             v->expected & ~(unsigned)statement_number(row, "replicated"), 0);
         }
     }
 }
@@ -234,6 +232,7 @@ static void publish(const struct surveyor *v)
     bool changed = strcmp(survey->unreplicated, v->unreplicated) != 0;
     memcpy(survey->unreplicated, v->unreplicated, sizeof survey->unreplicated);
     mutex_unlock(&text_lock);
+    memcpy(survey->unreplicated_at, v->unreplicated_at, sizeof survey->unreplicated_at);
     clickhouse_subject(v->c, subject);
     survey->has_findings = v->findings[0] != '\0';
     if (survey->has_findings) {
@@ -277,7 +276,6 @@ static bool run_survey(struct surveyor *v)
     if (v->expected != 0) {
         name_from_keeper(v, samples, count);
     }
-    (void)replica_survey_unreplicated(&v->c->to, v->earlier, sizeof v->earlier);
     keep_earlier_finding(v);
     /* A survey that has ended early proves nothing absent. */
     if (met_incomplete || silences < SILENCES_MAX) {

@@ -238,10 +238,11 @@ bool run_gate(struct library_conn *c, struct slice sql, const struct library_par
     char reason[GATE_REASON_BYTES];
     struct library_answer a;
     struct buf explain = {0};
+    unsigned code;
     bool ok;
 
-    if (!gate_text(sql, reason)) {
-        query_fail(e, gate_code(reason), "%s", reason);
+    if (!gate_text(sql, reason, &code)) {
+        query_fail(e, code, "%s", reason);
         return false;
     }
     if (!gate_class(c, sql, e)) {

@@ -234,12 +234,6 @@ static struct sql_token last_token(struct slice sql)
     return t;
 }
 
-unsigned gate_code(const char *reason)
-{
-    return slice_starts(slice_cstr(reason), SLICE(SYNTAX_ERROR)) ? CODE_SYNTAX_ERROR
-                                                                 : CODE_ACCESS_DENIED;
-}
-
 /* Takes the length of GATE_EXPLAIN off the number at `digits`. Returns the number as it was. */
 static unsigned long shift_number(char *digits)
 {
@@ -271,11 +265,12 @@ void gate_correct_position(char *error)
     }
 }
 
-bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
+bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES], unsigned *code)
 {
     struct sql_shape shape;
     struct sql_token first;
 
+    *code = CODE_ACCESS_DENIED;
     if (sql.len > GATE_SQL_BYTES_MAX) {
         return refuse(reason, "the statement is too long; the limit is 200 KiB", (struct slice){0});
     }
@@ -288,6 +283,7 @@ bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
         struct sql_token last = last_token(sql);
 
         if (last.kind == SQL_BROKEN) {
+            *code = CODE_SYNTAX_ERROR;
             return refuse_syntax(reason, sql, last.text,
                                  last.text.ptr[0] == '/' ? "a comment is not closed"
                                                          : "a quote is not closed");
@@ -303,9 +299,11 @@ bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
     if (!sql_is_word(&first, "SELECT") && !sql_is_word(&first, "WITH") &&
         !slice_eq(shape.first, SLICE("("))) {
         if (shape.first.len == 0) {
+            *code = CODE_SYNTAX_ERROR;
             return refuse(reason, SYNTAX_ERROR "the statement is empty", (struct slice){0});
         }
         if (!sql_is_any(&first, other_statements)) {
+            *code = CODE_SYNTAX_ERROR;
             return refuse_syntax(reason, sql, shape.first, "a query starts with SELECT or WITH");
         }
         return refuse(reason, "only SELECT statements are allowed, not ", shape.first);

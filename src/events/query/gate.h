@@ -15,10 +15,9 @@
 #define GATE_SQL_BYTES_MAX 204800u /* below the engine's own max_query_size */
 #define GATE_REASON_BYTES  200u
 
-/* Of the text alone: begins with SELECT, WITH or '('; no odd names; not too long. */
-bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES]);
-/* ClickHouse's error code for a reason: a syntax error, or access denied. */
-unsigned gate_code(const char *reason);
+/* Of the text alone: begins with SELECT, WITH or '('; no odd names; not too long. `code` becomes
+ * ClickHouse's code for a syntax error if the text has one, and otherwise for denied access. */
+bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES], unsigned *code);
 
 /* Precedes the statement when the engine is asked for its tree. */
 #define GATE_EXPLAIN "EXPLAIN AST "

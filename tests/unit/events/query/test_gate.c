@@ -10,6 +10,8 @@
 #include "base/buf.h"
 #include "events/query/gate.h"
 
+static unsigned code; /* of the latest gate_text */
+
 static void test_texts_that_pass(void **state)
 {
     static const char *const table[] = {
@@ -26,7 +28,7 @@ static void test_texts_that_pass(void **state)
 
     (void)state;
     for (size_t i = 0; i < sizeof table / sizeof *table; i++) {
-        if (!gate_text(slice_cstr(table[i]), reason)) {
+        if (!gate_text(slice_cstr(table[i]), reason, &code)) {
             fail_msg("%s: %s", table[i], reason);
         }
     }
@@ -36,7 +38,7 @@ static void text_refused(struct slice sql, const char *why)
 {
     char reason[GATE_REASON_BYTES];
 
-    assert_false(gate_text(sql, reason));
+    assert_false(gate_text(sql, reason, &code));
     if (strstr(reason, why) == NULL) {
         fail_msg("%.*s: %s", (int)sql.len, sql.ptr, reason);
     }
@@ -82,12 +84,12 @@ static void test_syntax_errors_have_the_statements_position(void **state)
     assert_string_equal(first, "Syntax error: failed at position 89 (x) (line 1, col 89): x");
     gate_correct_position(later);
     assert_string_equal(later, "Syntax error: failed at position 10 (x) (line 2, col 22): x");
-    assert_false(gate_text(SLICE("SELECT 1,\n 'a\nb"), reason));
+    assert_false(gate_text(SLICE("SELECT 1,\n 'a\nb"), reason, &code));
     assert_string_equal(
         reason, "Syntax error: failed at position 12 ('a) (line 2, col 2): a quote is not closed");
-    assert_int_equal(gate_code(reason), 62);
-    assert_false(gate_text(SLICE("drop table events"), reason));
-    assert_int_equal(gate_code(reason), 497);
+    assert_int_equal(code, 62);
+    assert_false(gate_text(SLICE("drop table events"), reason, &code));
+    assert_int_equal(code, 497);
 }
 
 #define ROOT   "SelectWithUnionQuery (children 1)\n"
@@ -188,7 +190,7 @@ static void test_reasons(void **state)
     for (int i = 0; i < 1000; i++) {
         buf_put_cstr(&sql, "x");
     }
-    assert_false(gate_text(buf_slice(&sql), reason));
+    assert_false(gate_text(buf_slice(&sql), reason, &code));
     assert_true(strlen(reason) < GATE_REASON_BYTES);
     assert_false(gate_tree(SLICE(ROOT "Function\n file\x01\n"), reason));
     for (const char *p = reason; *p != '\0'; p++) {
