@@ -365,9 +365,9 @@ static void note_unfinished_erasures(const struct backup *b)
     (void)sqlite3_close(db);
 }
 
-int backup_run(struct backup *b, const char *data, const char *dir,
-               const struct client_target *target, const struct backup_options *options,
-               struct err *e)
+static int attempt(struct backup *b, const char *data, const char *dir,
+                   const struct client_target *target, const struct backup_options *options,
+                   struct err *e)
 {
     struct os_file_id database = identify_database(data);
     bool history_continues = false;
@@ -425,6 +425,20 @@ int backup_run(struct backup *b, const char *data, const char *dir,
         note_unfinished_erasures(b);
     } else {
         backup_give_up(b);
+    }
+    return r;
+}
+
+int backup_run(struct backup *b, const char *data, const char *dir,
+               const struct client_target *target, const struct backup_options *options,
+               struct err *e)
+{
+    int r = attempt(b, data, dir, target, options, e);
+    uint64_t removed = r == ERR_NO_SPACE ? backup_make_room(b) : 0;
+    if (removed > 0) {
+        backup_free(b);
+        r = attempt(b, data, dir, target, options, e);
+        b->removed_early = removed;
     }
     if (r == ERR_NO_SPACE) {
         backup_explain_space(b, e);

@@ -81,7 +81,10 @@ struct backup {
     bool history_cut;        /* as the running server reports it */
     bool engine_expected;    /* the server runs an engine, which may still be starting */
     struct err engine_error; /* why the engine's data was left out */
-    struct err surplus_kept; /* why a lower `keep` has removed nothing yet */
+    struct err surplus_kept; /* why no older backup was removed to make room */
+    uint64_t removed_early;  /* backups that the default number would have retained */
+    bool measuring;          /* backup_measure runs: nothing is written */
+    uint64_t measured_bytes;
 };
 
 /* Makes a backup of data in dir. 0: it is committed, and *b says what is in it; backup_free it in
@@ -146,6 +149,8 @@ int backup_join(char out[BACKUP_FULL_MAX], const char *root, const char *path,
 int backup_exists(const char *root, const char *path, struct err *e) MUST_CHECK;
 /* ERR_NO_SPACE if a copy of this size would take disk space that capture needs. */
 int backup_check_space(const struct backup *b, uint64_t bytes, struct err *e) MUST_CHECK;
+/* Counts a file or directory that a copy would write, while `measuring`. */
+void backup_count_space(struct backup *b, uint64_t bytes);
 void backup_moved(struct backup *b, uint64_t bytes);
 
 /* Sets `live`, or holds the data directory's lock so that no server starts. */
@@ -154,6 +159,7 @@ int backup_find_server(struct backup *b, struct err *e) MUST_CHECK;
 /* ---- the stores, in the order of backup.c ---- */
 int backup_journal(struct backup *b, struct err *e) MUST_CHECK;
 int backup_database(struct backup *b, const char *name, struct err *e) MUST_CHECK;
+uint64_t backup_database_bytes_max(const struct backup *b, const char *name);
 /* ERR_NO_SPACE unless its copy fits, if `overwrites` in the place of the previous one. */
 int backup_database_fits(const struct backup *b, const char *name, bool overwrites,
                          struct err *e) MUST_CHECK;
@@ -253,14 +259,30 @@ int backup_retain_last(struct backup *b, struct err *e) MUST_CHECK;
 void backup_retain_replaced(struct backup *b);
 /* Whether `older` may hold a file that the next backup reports as lost or damaged. */
 bool backup_precedes_loss(const struct backup_about *older, const struct backup_about *next);
+bool backup_is_expired(const char *dir, const struct backup_about *latest, uint64_t number);
 /* Removes the backups that `latest` does not retain, and the trees of interrupted runs. */
 int backup_prune(const char *dir, const struct backup_about *latest, struct err *e) MUST_CHECK;
 
 /* ---- backup_surplus.c ---- */
 /* If `keep` was lowered, removes the backups beyond it, unless the source has lost data. */
 int backup_remove_surplus(struct backup *b, struct err *e) MUST_CHECK;
+/* After a run that lacked space: under the default number, removes as few of the oldest backups as
+ * let the new one fit, with the same care. Returns how many it removed. */
+uint64_t backup_make_room(struct backup *b);
+uint64_t backup_count(const char *dir, uint64_t latest);
 /* Adds to ERR_NO_SPACE in *e how removing older backups would make room. */
 void backup_explain_space(const struct backup *b, struct err *e);
+
+/* ---- backup_space.c ---- */
+/* After a run that lacked space: the bytes that must be freed in `dir` for it to fit. */
+int backup_measure(struct backup *b, uint64_t *missing_bytes, struct err *e) MUST_CHECK;
+/* The bytes that removing backups gives back. Start with {}, add backups, and free `shared`. */
+struct backup_freed {
+    uint64_t bytes;
+    struct buf shared; /* the files seen so far that have several names */
+};
+int backup_add_freed(const struct backup *b, uint64_t number, struct backup_freed *freed,
+                     struct err *e) MUST_CHECK;
 
 /* ---- backup_dir.c: the place ---- */
 /* Makes or checks dir, takes its lock, reads the last backup, and removes leftovers. */

@@ -22,6 +22,7 @@
 
 #define PIECE_BYTES (1u << 20)
 #define DEPTH_MAX   32u
+#define LINE_BYTES  128u /* of a list, without the path */
 #define RESERVED_HINT                                                                         \
     ". Uploads in progress reserve space too, and so do files that wait for `tallyman sinks " \
     "resume`"
@@ -48,7 +49,9 @@ int backup_exists(const char *root, const char *path, struct err *e)
 int backup_check_space(const struct backup *b, uint64_t bytes, struct err *e)
 {
     struct err why;
-    if (disk_reserve_check(b->tree, bytes, "the backup", &why) == 0) {
+    if (b->measuring ||
+        (b->options.staging ? disk_reserve_check(b->tree, bytes, "the backup", &why)
+                            : disk_reserve_check_backup(b->tree, bytes, &why)) == 0) {
         return 0;
     }
     return err_set(e, ERR_NO_SPACE, "%.160s. Free some space%s%s", why.text,
@@ -143,6 +146,9 @@ static bool keep(struct backup *b, const char *path, const struct backup_known *
         os_stat(from, &st) != 0 || st.size != known->size) {
         return false;
     }
+    if (b->measuring) {
+        return true;
+    }
     if (b->options.quick) {
         return os_link(from, to) == 0;
     }
@@ -234,6 +240,10 @@ static int close_synced(struct backup *b, int fd, uint64_t size, int r, const ch
 static int copy_open(struct backup *b, int fd, struct backup_entry *out, struct err *e)
 {
     char full[BACKUP_FULL_MAX];
+    if (b->measuring) {
+        backup_count_space(b, out->size);
+        return 0;
+    }
     int to = backup_check_space(b, out->size, e);
     to = to < 0 ? to : make_file(b, out->path, out->mode, full, e);
     if (to < 0) {
@@ -320,6 +330,10 @@ int backup_write(struct backup *b, const char *path, struct slice bytes, struct 
     if (r != 0) {
         return r;
     }
+    if (b->measuring) {
+        backup_count_space(b, bytes.len);
+        return 0;
+    }
     int fd = make_file(b, path, out->mode, full, e);
     if (fd < 0) {
         return fd;
@@ -355,6 +369,10 @@ int backup_hash(struct backup *b, const char *path, struct backup_entry *out, st
 
 void backup_put(struct backup *b, const struct backup_entry *entry, bool kept)
 {
+    if (b->measuring) { /* its line in the new list, and in the saved copy of the last one */
+        b->measured_bytes += 2 * (strlen(entry->path) + LINE_BYTES);
+        return;
+    }
     backup_writer_put(&b->list, entry);
     if (entry->directory) {
         return;
@@ -403,6 +421,10 @@ int backup_directory_from(struct backup *b, const char *from, const char *path, 
     }
     if (r != 0) {
         return r;
+    }
+    if (b->measuring) {
+        backup_count_space(b, 1);
+        return 0;
     }
     r = os_mkdir(full, entry.mode | 0700);
     if (r < 0) {

@@ -30,17 +30,25 @@ static uint64_t reusable_bytes(const struct backup *b, const char *name)
 }
 
 /* Pages that are still in the WAL may add to the size of the copy. */
-int backup_database_fits(const struct backup *b, const char *name, bool overwrites, struct err *e)
+uint64_t backup_database_bytes_max(const struct backup *b, const char *name)
 {
     static const char *const suffixes[] = {"", "-wal"};
     char path[BACKUP_FULL_MAX];
     struct os_stat st;
-    uint64_t bytes = 0, reused = overwrites ? reusable_bytes(b, name) : 0;
+    uint64_t bytes = 0;
 
     for (size_t i = 0; i < sizeof suffixes / sizeof *suffixes; i++) {
         (void)snprintf(path, sizeof path, "%s/%s%s", b->data, name, suffixes[i]);
         bytes += os_stat(path, &st) == 0 ? st.size : 0;
     }
+    return bytes;
+}
+
+int backup_database_fits(const struct backup *b, const char *name, bool overwrites, struct err *e)
+{
+    uint64_t bytes = backup_database_bytes_max(b, name);
+    uint64_t reused = overwrites ? reusable_bytes(b, name) : 0;
+
     return bytes > 0 ? backup_check_space(b, bytes - MIN(bytes, reused), e) : 0;
 }
 

@@ -199,6 +199,11 @@ int backup_retain_last(struct backup *b, struct err *e)
     return r < 0 ? err_os(e, r, "create", path) : 0;
 }
 
+bool backup_is_expired(const char *dir, const struct backup_about *latest, uint64_t number)
+{
+    return !is_retained(latest, number) && !may_hold_lost_file(dir, latest, number);
+}
+
 struct pruning {
     const char *dir;
     const struct backup_about *latest;
@@ -210,8 +215,7 @@ static int remove_expired_list(void *ctx, const char *name)
     const struct pruning *p = ctx;
     char path[BACKUP_FULL_MAX];
     uint64_t number = backup_number_in(name, "backup-", ".json");
-    if (number == 0 || is_retained(p->latest, number) ||
-        may_hold_lost_file(p->dir, p->latest, number)) {
+    if (number == 0 || !backup_is_expired(p->dir, p->latest, number)) {
         return 0;
     }
     if (backup_join(path, p->dir, name, p->e) != 0) {

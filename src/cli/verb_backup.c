@@ -1,5 +1,8 @@
 /* tallyman backup: a copy of a data directory, beside the server that works on it or without one
  * (backup/backup.h). Prints where it stands and what was copied. */
+#include <inttypes.h>
+#include <stdio.h>
+
 #include "backup/backup.h"
 #include "backup/backup_cold.h"
 #include "cli/backup_location.h"
@@ -91,10 +94,25 @@ static void print_lines(const struct backup *k)
     }
 }
 
-/* For the server's status. A read-only directory, such as a snapshot, is no fault. */
-static void record(const struct backup *k, uint64_t started_ms, const char *failure)
+/* What is wrong although the backup was made, or "". */
+static void describe_faults(const struct backup *k, char out[BACKUP_WARNING_BYTES])
 {
-    const char *warning = k->about.file_violations > 0 ? BACKUP_FILES_WARNING : "";
+    bool damaged = k->about.file_violations > 0;
+    int n = snprintf(out, BACKUP_WARNING_BYTES, "%s", damaged ? BACKUP_FILES_WARNING : "");
+    if (k->removed_early > 0) {
+        uint64_t count = backup_count(k->dir, k->about.number);
+        (void)snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n,
+                       "%sthe disk has room for only %" PRIu64
+                       " backups, so the oldest went early: "
+                       "free some space, or accept fewer with --keep %" PRIu64,
+                       damaged ? "; " : "", count, count - 1);
+    }
+}
+
+/* For the server's status. A read-only directory, such as a snapshot, is no fault. */
+static void record(const struct backup *k, uint64_t started_ms, const char *failure,
+                   const char *warning)
+{
     struct err e = {0};
     if (backup_exists(k->data, "lock", NULL) != 1) {
         return; /* no server has used it */
@@ -138,11 +156,17 @@ static int run(const char *dir, const char *data, const struct client_target *ta
         !backup_is_tiered(&b)) {
         output_error(VERB, BACKUP_ENGINE_HINT " (docs/operations/clickhouse-copy.md)");
     }
+    char warning[BACKUP_WARNING_BYTES] = "";
+    if (r == 0) {
+        describe_faults(&b, warning);
+    }
     if (r != ERR_USAGE && r != ERR_LOCKED) {
-        record(&b, started_ms, r != 0 ? e.text : code == EXIT_LEFT_OUT ? left_out : NULL);
+        record(&b, started_ms, r != 0 ? e.text : code == EXIT_LEFT_OUT ? left_out : NULL, warning);
+    }
+    if (warning[0] != '\0') {
+        output_error(VERB, "%s", warning);
     }
     if (r == 0 && b.about.file_violations > 0) {
-        output_error(VERB, BACKUP_FILES_WARNING);
         code = EXIT_LEFT_OUT;
     }
     backup_free(&b);
@@ -202,7 +226,8 @@ int verb_backup(int argc, char **argv)
         OPTION_TEXT("token-file", &q.server.token_file, "FILE",
                     "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"),
         OPTION_U64("keep", &q.local.keep, "N", 1, 10000,
-                   "retain the latest N backups; DIR remembers the number (at first 7)"),
+                   "retain the latest N backups; DIR remembers the number (at first 7, or as many "
+                   "as fit)"),
         OPTION_SWITCH(
             "replace", &q.local.replace,
             "back up even if data was lost since the latest backup, or DIR has a new disk"),

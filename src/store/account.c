@@ -281,6 +281,9 @@ int account_job_keep(struct store *s, struct err *e)
         if (r < 0) {
             return r;
         }
+        if (p->d_receipts > 0) {
+            allowance_note_active(s, p->id);
+        }
         if (p->public_bytes > 0) {
             allowance_charge(s, p->id, p->public_bytes);
         }

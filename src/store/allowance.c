@@ -10,11 +10,15 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "store/internal.h"
+#include "store/projects/project_deletion.h"
+#include "store/sql.h"
 
 #define DAY_MS         UINT64_C(86400000)
 #define SHARES         10u /* of the kept space; a project may send one a day */
 #define STOPPED_FILE   "stopped"
 #define FILE_BYTES_MAX (1u << 20)
+
+static constexpr int64_t ACTIVE_MS = 30 * DAY_MS;
 
 /* NULL without memory, and the project then goes uncounted. */
 static struct allowance *entry_of(struct allowances *all, int64_t project)
@@ -91,13 +95,46 @@ static struct allowance *today(struct store *s, int64_t project)
     return entry;
 }
 
+static bool others_are_active(const struct allowances *all, int64_t project)
+{
+    return all->active[1] != 0 || (all->active[0] != 0 && all->active[0] != project);
+}
+
+void allowance_note_active(struct store *s, int64_t project)
+{
+    int64_t *active = s->account.allowances.active;
+
+    if (active[0] == 0) {
+        active[0] = project;
+        disk_reserve_set_has_events(true);
+    } else if (active[0] != project) {
+        active[1] = project;
+    }
+}
+
+/* After a failure, the last result stays. */
+static void find_active(struct store *s, struct allowances *all)
+{
+    static const char sql[] =
+        "SELECT min(project), nullif(max(project), min(project))"
+        " FROM (SELECT project FROM project_counters LEFT JOIN delivery_state USING (project)"
+        "  WHERE (pending_events > 0 OR last_success_ms > ?1)"
+        "  AND " PROJECT_IS_LIVE("project") " LIMIT 2)";
+    int64_t since_ms = (int64_t)os_clock_real_ms() - ACTIVE_MS;
+
+    if (sql_numbers(s->db, sql, SQL_ARGS(SQL_INT(since_ms)), all->active, &(struct err){}) == 0) {
+        disk_reserve_set_has_events(all->active[0] != 0);
+    }
+}
+
 bool allowance_covers(struct store *s, const struct account_project *p, uint64_t bytes)
 {
     const struct disk_reserve *disk = &s->account.disk;
     uint64_t queued = (uint64_t)MAX(p->bytes + p->d_bytes, 0);
 
     /* A full disk refuses everyone, and that is no project's fault. */
-    if (s->account.disk_full || disk_reserve_room(disk, queued) >= disk->kept_bytes) {
+    if (s->account.disk_full || disk_reserve_room(disk, queued) >= disk->kept_bytes ||
+        !others_are_active(&s->account.allowances, p->id)) {
         return true;
     }
     const struct allowance *entry = today(s, p->id);
@@ -137,8 +174,9 @@ void allowance_tick(struct store *s)
     uint64_t room = disk_reserve_room(&a->disk, (uint64_t)MAX(a->committed.pending_bytes, 0));
     bool freed = room >= a->disk.kept_bytes + a->disk.kept_bytes / SHARES;
 
-    for (size_t i = 0; freed && i < all->count; i++) {
-        if (all->list[i].stopped) {
+    find_active(s, all);
+    for (size_t i = 0; i < all->count; i++) {
+        if (all->list[i].stopped && (freed || !others_are_active(all, all->list[i].project))) {
             all->list[i].stopped = false;
             all->unsaved = true;
             refusals_forget(s, REFUSAL_ALLOWANCE, all->list[i].project);

@@ -26,7 +26,7 @@
 #define REFRESH_NS        (10 * NS_PER_S)
 #define SPACE_FILE        "space"
 #define FILES_FILE        "files"
-#define FILES_TEXT_SIZE   64 /* three numbers of fixed width, so that it is overwritten in place */
+#define FILES_TEXT_SIZE   66 /* four numbers of fixed width, so that it is overwritten in place */
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct {
@@ -35,7 +35,7 @@ static struct {
     uint64_t setting, table_bytes;
     uint64_t held_bytes, held_inodes;
     uint64_t refill_ns;
-    bool has_engine;
+    bool has_engine, has_events;
     bool attached;                          /* another process owns the files */
     uint64_t reported_floor, reported_held; /* its capture floor, and what the files held then */
     void (*refresh)(void);
@@ -76,6 +76,28 @@ static bool inodes_are_held(uint64_t count)
     return os_stat(path, &st) == 0;
 }
 
+/* What the server notes in FILES_FILE for other processes. */
+struct published {
+    struct file_reserve files;
+    bool has_events;
+};
+
+/* A missing or damaged file reserves nothing until the server writes it again. */
+static struct published read_published(void)
+{
+    char text[FILES_TEXT_SIZE] = "";
+    char *end = text;
+    struct published note = {};
+
+    if (state.data != NULL && os_read_in(state.dir, FILES_FILE, text, sizeof text - 1) > 0) {
+        note.files.bytes = least(strtoull(text, &end, 10), INT64_MAX);
+        note.files.refused_at = strtoll(end, &end, 10);
+        note.files.flush_bytes = strtoull(end, &end, 10); /* 0.7.0 wrote none */
+        note.has_events = strtoull(end, &end, 10) != 0;   /* 0.11.0 wrote none */
+    }
+    return *end == '\n' ? note : (struct published){};
+}
+
 /* False if there is no reserve, or if the file system does not report its size. */
 static bool measure(struct shares *s)
 {
@@ -98,6 +120,7 @@ static bool measure(struct shares *s)
     s->working_inodes = least(s->disk.inodes / 16, FREE_INODES_MAX);
     s->recovery_inodes = least(s->disk.inodes / 16, HELD_INODES_MAX);
     if (state.attached) {
+        state.has_events = read_published().has_events;
         state.held_bytes = space_file_bytes();
         state.held_inodes = inodes_are_held(s->recovery_inodes) ? s->recovery_inodes : 0;
     }
@@ -118,7 +141,8 @@ static struct disk_reserve levels(const struct shares *s)
                              .margin_bytes = s->working / 2,
                              .held_bytes = state.held_bytes,
                              .kept_bytes = least(s->disk.bytes / 10, KEPT_BYTES_MAX),
-                             .has_engine = state.has_engine};
+                             .has_engine = state.has_engine,
+                             .has_events = state.has_events};
 
     r.reached = r.free_bytes < r.bytes || r.free_inodes < r.inodes;
     r.near = r.free_bytes / 3 < s->working + s->recovery ||
@@ -153,25 +177,10 @@ uint64_t disk_reserve_capture_floor(void)
 
 /* ---- the space for files ---- */
 
-/* A missing or damaged file reserves nothing until the server writes it again. */
-static struct file_reserve read_published(void)
-{
-    char text[FILES_TEXT_SIZE] = "";
-    char *end = text;
-    struct file_reserve files = {0};
-
-    if (state.data != NULL && os_read_in(state.dir, FILES_FILE, text, sizeof text - 1) > 0) {
-        files.bytes = least(strtoull(text, &end, 10), INT64_MAX);
-        files.refused_at = strtoll(end, &end, 10);
-        files.flush_bytes = strtoull(end, &end, 10); /* 0.7.0 wrote none */
-    }
-    return *end == '\n' ? files : (struct file_reserve){0};
-}
-
 struct file_reserve disk_reserve_files(void)
 {
     mutex_lock(&lock);
-    struct file_reserve files = state.attached ? read_published() : state.files;
+    struct file_reserve files = state.attached ? read_published().files : state.files;
     mutex_unlock(&lock);
     return files;
 }
@@ -185,20 +194,31 @@ void disk_reserve_set_files(struct file_reserve files)
     mutex_unlock(&lock);
 }
 
+void disk_reserve_set_has_events(bool has_events)
+{
+    mutex_lock(&lock);
+    state.has_events = has_events;
+    mutex_unlock(&lock);
+}
+
 void disk_reserve_publish_files(void)
 {
-    struct file_reserve files = disk_reserve_files(), published = read_published();
+    const struct published old = read_published();
+    struct file_reserve files = disk_reserve_files();
     char path[OS_PATH_BYTES], text[FILES_TEXT_SIZE];
 
+    mutex_lock(&lock);
+    bool has_events = state.data != NULL && state.has_events;
+    mutex_unlock(&lock);
     files.bytes -= files.bytes % MIB;
-    if ((files.bytes == published.bytes && files.refused_at == published.refused_at &&
-         files.flush_bytes == published.flush_bytes) ||
+    if ((files.bytes == old.files.bytes && files.refused_at == old.files.refused_at &&
+         files.flush_bytes == old.files.flush_bytes && has_events == old.has_events) ||
         path_join(path, state.dir, FILES_FILE, NULL) != 0 ||
         os_mkdir_exist_ok(state.dir, 0700) != 0) {
         return;
     }
-    (void)snprintf(text, sizeof text, "%20llu %20lld %20llu\n", (unsigned long long)files.bytes,
-                   (long long)files.refused_at, (unsigned long long)files.flush_bytes);
+    (void)snprintf(text, sizeof text, "%20llu %20lld %20llu %d\n", (unsigned long long)files.bytes,
+                   (long long)files.refused_at, (unsigned long long)files.flush_bytes, has_events);
     int fd = os_open(path, O_WRONLY | O_CREAT | O_NOFOLLOW, 0600);
     if (fd >= 0) { /* after a failure, the next call tries again */
         (void)os_pwrite_all(fd, text, sizeof text - 1, 0, NULL);
@@ -214,12 +234,20 @@ static uint64_t delivery_floor(const struct disk_reserve *r)
     return r->bytes + r->margin_bytes + r->margin_bytes / 2;
 }
 
-uint64_t disk_reserve_upload_floor(const struct disk_reserve *r)
+static uint64_t bulk_floor(const struct disk_reserve *r)
 {
-    return r->bytes + 2 * r->margin_bytes;
+    return r->bytes + 2 * r->margin_bytes + disk_reserve_files().bytes;
 }
 
-static uint64_t bulk_floor(const struct disk_reserve *r)
+/* A stopped project goes on only at a tenth more than the kept space. */
+uint64_t disk_reserve_upload_floor(const struct disk_reserve *r)
+{
+    uint64_t kept = r->has_events ? r->kept_bytes + r->kept_bytes / 10 : 0;
+
+    return r->bytes + 2 * r->margin_bytes + kept;
+}
+
+static uint64_t backup_floor(const struct disk_reserve *r)
 {
     return disk_reserve_upload_floor(r) + disk_reserve_files().bytes;
 }
@@ -299,12 +327,27 @@ static int check_floor(uint64_t (*floor_of)(const struct disk_reserve *), uint64
                    "must stay free for capture%s",
                    job, (unsigned long long)((floor + bytes - r.free_bytes + MIB - 1) / MIB),
                    (unsigned long long)((floor + MIB - 1) / MIB),
-                   floor > disk_reserve_upload_floor(&r) ? " and undelivered files" : "");
+                   floor_of != delivery_floor && disk_reserve_files().bytes > 0
+                       ? " and undelivered files"
+                       : "");
 }
 
 int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e)
 {
     return is_on_data_disk(dir) ? check_floor(bulk_floor, bytes, job, e) : 0;
+}
+
+int disk_reserve_check_backup(const char *dir, uint64_t bytes, struct err *e)
+{
+    return is_on_data_disk(dir) ? check_floor(backup_floor, bytes, "the backup", e) : 0;
+}
+
+uint64_t disk_reserve_backup_floor(const char *dir)
+{
+    struct disk_reserve r;
+
+    disk_reserve_read(&r);
+    return is_on_data_disk(dir) ? backup_floor(&r) : 0;
 }
 
 int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, const char *job,
@@ -461,7 +504,7 @@ void disk_reserve_open(const char *data, uint64_t setting)
     mutex_lock(&lock);
     set_directory(data);
     state.setting = setting;
-    state.files = read_published();
+    state.files = read_published().files;
     mutex_unlock(&lock);
     disk_reserve_release();
 }

@@ -20,6 +20,7 @@ struct disk_reserve {
     uint64_t held_bytes;              /* allocated to its files, and so not free */
     uint64_t kept_bytes;              /* the last room above capture's floor: see allowance.h */
     bool has_engine;                  /* queued events are delivered to this disk */
+    bool has_events;                  /* some project is active: see allowance.h */
     bool reached;                     /* free space or inodes are below the reserve */
     bool near;                        /* or they soon may be */
 };
@@ -43,16 +44,22 @@ void disk_reserve_read(struct disk_reserve *out);
 uint64_t disk_reserve_room(const struct disk_reserve *r, uint64_t queued_bytes);
 /* The free space at which capture stops. */
 uint64_t disk_reserve_capture_floor(void);
-/* The free space that uploads leave. It is a margin higher, so that capture continues. */
+/* The free space that uploads leave. It is a margin higher, so that capture continues. On a server
+ * with events it also includes the kept space, so that no project meets its allowance. */
 uint64_t disk_reserve_upload_floor(const struct disk_reserve *r);
 /* The inodes that everything but capture leaves. */
 uint64_t disk_reserve_inode_floor(const struct disk_reserve *r);
-/* The free space that all other work leaves: the same, plus what is reserved for files. */
+/* The free space that other work leaves: capture's floor, a margin, and what is reserved for files.
+ * That work may use the kept space, because the server needs it done. */
 uint64_t disk_reserve_bulk_floor(void);
 bool disk_reserve_below_bulk_floor(void);
 /* ERR_NO_SPACE if `dir` is on the data's file system, and writing `bytes` there would leave less
  * than that, or too few inodes. `job` is the subject of the message, such as "the backup". */
 int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e) MUST_CHECK;
+/* For a backup to a directory: the same, but it also leaves the kept space, as uploads do. */
+int disk_reserve_check_backup(const char *dir, uint64_t bytes, struct err *e) MUST_CHECK;
+/* The free space that such a backup leaves in `dir`: 0 unless it is on the data's file system. */
+uint64_t disk_reserve_backup_floor(const char *dir);
 /* For the copies that file delivery writes, which may use what is reserved for files: checks as
  * above, and allocates `bytes` to `fd`, a new file in `dir`. Does nothing on other file systems. */
 int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, const char *job,
@@ -66,6 +73,8 @@ struct file_reserve {
 };
 struct file_reserve disk_reserve_files(void);
 void disk_reserve_set_files(struct file_reserve files);
+/* Other processes read this from the same file. */
+void disk_reserve_set_has_events(bool has_events);
 /* Updates that file if it differs, in whole MiB and without a sync. For one server thread. */
 void disk_reserve_publish_files(void);
 

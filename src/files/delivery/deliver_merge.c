@@ -147,9 +147,9 @@ static void add_disk_limits(struct delivery_merge_rule *rule)
 {
     struct disk_reserve disk;
     struct file_reserve files = disk_reserve_files();
-    uint64_t floor = disk_reserve_bulk_floor();
 
     disk_reserve_read(&disk);
+    uint64_t floor = disk_reserve_upload_floor(&disk) + files.bytes;
     if (disk.free_bytes != UINT64_MAX) {
         rule->intake_bytes = disk.free_bytes > floor ? disk.free_bytes - floor : 1;
     }

@@ -5,10 +5,11 @@ import shutil
 
 import pytest
 from artifact_world import ENV
-from backup_kit import append, run, upload
+from backup_kit import append, problems, run, upload
 from backup_world import flip
 from file_systems import mounts  # noqa: F401
 from mutation_client import Client
+from waiting import wait_for
 
 no_engine = pytest.mark.no_engine
 
@@ -83,11 +84,68 @@ def full(mounts, make_server, workdir):  # noqa: F811
     return server, disk / "backups", older
 
 
+@pytest.mark.privileged
+@pytest.mark.parametrize("engine", [pytest.param(False, marks=no_engine), pytest.param(True, marks=pytest.mark.costly)])
+def test_a_disk_that_holds_three_gets_a_backup_every_night(mounts, make_server, workdir, engine):  # noqa: F811
+    disk = mounts.mount(workdir / "disk", mounts.image("disk", mib=32))
+    server, place = make_server(), disk / "backups"
+    for n in range(3):
+        append(server, f"large{n}", 900_000)  # each backup has its own copy of the open generation
+    Client(server).capture()
+    if engine:
+        server.settle()
+    size = json.loads(server.cli("backup", place, "--json", check=0).stdout)["bytes"]
+    with open(disk / "filler", "wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(disk).free - size * 11 // 4)
+    for night in range(2, 7):
+        done = server.cli("backup", place, "--json", check=0)
+        assert json.loads(done.stdout)["keep"] == 7 and numbers(place) == list(range(max(1, night - 2), night + 1))
+        assert ("room for only 3 backups" in done.stderr) == (night > 3)
+    wait_for(lambda: ("backup_impaired", "local") in problems(server))
+    run("verify", "--backup", place)
+
+    (disk / "filler").unlink()
+    server.cli("backup", place, check=0)
+    assert numbers(place) == [4, 5, 6, 7]
+    wait_for(lambda: ("backup_impaired", "local") not in problems(server))
+
+
+@no_engine
+@pytest.mark.privileged
+def test_no_backup_goes_for_one_that_would_not_fit(full):
+    server, place, _ = full
+    for n in range(5):
+        append(server, f"more{n}", 900_000)
+    assert "even without the older ones" in server.cli("backup", place, check=1).stderr
+    assert numbers(place) == [1, 2, 3, 4]
+
+
+@no_engine
+@pytest.mark.privileged
+def test_making_room_spares_the_latest_intact_backup(full):
+    server, place, _ = full
+    for number in 2, 3, 4:
+        flip(place / f"tree-00000{number}/tallyman.sqlite", at=-1)
+    server.cli("backup", place, check=0)
+    assert numbers(place) == [1, 4, 5]
+
+
+@no_engine
+@pytest.mark.privileged
+def test_a_number_that_was_chosen_is_not_lowered(full):
+    server, place, _ = full
+    (place.parent / "filler").unlink()
+    server.cli("backup", place, "--keep", "5", check=0)
+    fill(place.parent)
+    assert "does not fit beside 5: pass --keep 4" in server.cli("backup", place, check=1).stderr
+    assert numbers(place) == [1, 2, 3, 4, 5]
+
+
 @no_engine
 @pytest.mark.privileged
 def test_a_full_disk_names_the_lower_keep_that_makes_room(full):
     server, place, _ = full
-    assert "does not fit beside 4: pass --keep 3" in server.cli("backup", place, check=1).stderr
+    assert "does not fit beside 4: pass --keep 3" in server.cli("backup", place, "--keep", "7", check=1).stderr
     assert numbers(place) == [1, 2, 3, 4]
     server.cli("backup", place, "--keep", "2", check=0)
     server.cli("backup", place, check=0)
@@ -106,8 +164,9 @@ def test_a_lower_keep_removes_nothing_after_a_loss(full, lost):
     else:
         shutil.copy(place / "tree-000001/journal/tail.ndjson", server.data / "journal")
     server.start()  # the padding now hides that the history is shorter
-    message = server.cli("backup", place, "--keep", "1", check=1).stderr
-    assert "--keep has removed no backup" in message and "--replace" in message and numbers(place) == [1, 2, 3, 4]
+    for keep in [], ["--keep", "1"]:
+        message = server.cli("backup", place, *keep, check=1).stderr
+        assert "no backup was removed" in message and "--replace" in message and numbers(place) == [1, 2, 3, 4]
     server.cli("backup", place, "--keep", "1", "--replace", check=0)
     assert numbers(place) == [4, 5]
 

@@ -5,6 +5,7 @@ import time
 import uuid
 
 import pytest
+from artifact_world import BODY, TUS
 from conftest import batch
 from fake_clickhouse import FakeClickHouse
 from mutation_client import Client
@@ -45,6 +46,13 @@ def send(client, sent):
     return client.request("POST", "/batch", {"api_key": client.token, "batch": sent})
 
 
+def active(server):
+    """A project that has received an event, so that the others have an allowance."""
+    client = Client(server)
+    assert send(client, events(0)).status == 200
+    return client
+
+
 def leave(server, percent):
     """Fills the disk up to this share of it above capture's floor."""
     wait_for((server.data / "reserve/space").exists)
@@ -69,7 +77,7 @@ def flood(client, kib=500, each=lambda: None):
 
 
 def test_a_flood_gets_one_allowance_until_space_is_freed(server):
-    noisy, quiet = Client(server), Client(server)
+    noisy, quiet = Client(server), active(server)
     filler, stored = leave(server, 8), events(0)
     assert send(noisy, stored).status == 200
     assert 3 < flood(noisy) < 4  # a hundredth of the disk
@@ -96,7 +104,7 @@ def test_a_flood_gets_one_allowance_until_space_is_freed(server):
 
 @pytest.mark.costly
 def test_eleven_days_renew_only_the_allowance_of_a_light_project(server):
-    noisy, quiet = Client(server), Client(server)
+    noisy, quiet = Client(server), active(server)
     leave(server, 8)
     flood(noisy)
     for day in range(1, 12):
@@ -109,7 +117,7 @@ def test_midnight_renews_only_the_allowance_of_a_light_project(server):
     def day():
         return server.get("/healthz").headers["date"][:16]
 
-    noisy, quiet = Client(server), Client(server)
+    noisy, quiet = Client(server), active(server)
     leave(server, 8)
     today = day()
     restart_with_clock(server, DAY - time.time() % DAY - 4)
@@ -121,8 +129,50 @@ def test_midnight_renews_only_the_allowance_of_a_light_project(server):
     assert (send(noisy, events(0)).status, send(quiet, events(3000)).status) == (503, 200)
 
 
-def test_a_lone_project_is_warned_well_before_it_is_refused(server):
+def test_a_project_has_no_allowance_while_no_other_is_active(server):
+    busy, other = Client(server), Client(server)
+    leave(server, 8)
+    for _ in range(12):
+        assert send(busy, events(500)).status == 200
+    assert send(other, events(0)).status == 200
+    assert flood(busy) == 0
+    wait_for(lambda: status(server)["queue"]["pending"] == 0)
+    restart_with_clock(server, 29 * DAY)
+    assert flood(busy, 10) == 0
+    restart_with_clock(server, 31 * DAY)
+    for _ in range(12):
+        assert send(busy, events(500)).status == 200
+    assert ("project_storage_full", busy.name) not in problems(server)
+
+
+def test_uploads_and_backups_stop_before_a_busy_project(server, workdir):
+    def upload():
+        return server.request("POST", f"/files/?project={other.name}", bytes(4 * MIB),
+                              {**TUS, **BODY, "Upload-Length": str(4 * MIB)}).status
+
+    busy, other = Client(server), Client(server)
+    (workdir / "out").mkdir()
+    server.cli("project", "set", other.name, "--no-require-key", "--no-require-checksum", "--directory", workdir / "out", check=0)
+    leave(server, 9)
+    assert upload() == 201, "a server without events keeps no space for them"
+    server.cli("backup", server.data.parent / "backup", check=0)
+
+    leave(server, 25)
+    assert send(other, events(0)).status == 200
+    for _ in range(12):  # more than an allowance
+        assert send(busy, events(500)).status == 200
+    wait_for(lambda: status(server)["queue"]["pending"] == 0)
+    assert {upload() for _ in range(25)} == {201, 429}
+    assert "must stay free for capture" in server.cli("backup", server.data.parent / "backup", check=1).stderr
+    for _ in range(6):
+        assert send(busy, events(500)).status == 200
+    server.stop()
+    assert "must stay free for capture" in server.cli("backup", server.data.parent / "backup", check=1).stderr
+
+
+def test_a_project_is_warned_well_before_it_is_refused(server):
     client = Client(server)
+    active(server)
     leave(server, 18)
     assert "busy projects can fill" in wait_for(lambda: problems(server).get(("disk_low", "")))["detail"]
     for _ in range(10):
@@ -138,7 +188,7 @@ def test_a_flood_that_fills_the_engine_s_disk_stops_nobody_else(small_disk, make
         warned.append(("disk_low", "") in problems(server))
 
     server, warned = make_server("--generation-bytes", "1MiB", name=str(small_disk / "data")), []
-    noisy, quiet = Client(server), Client(server)
+    noisy, quiet = Client(server), active(server)
     server.settle()
     while flood(noisy, 1000, others_get_in) > 0:
         others_get_in()
@@ -152,6 +202,7 @@ def test_a_flood_that_fills_the_engine_s_disk_stops_nobody_else(small_disk, make
 def test_the_advised_erasure_lets_a_flooded_project_send_again(small_disk, make_server):  # noqa: F811
     server = make_server("--generation-bytes", "1MiB", name=str(small_disk / "data"))
     noisy = Client(server)
+    active(server)
     assert send(noisy, events(0)).status == 200
     server.settle()
     leave(server, 13)

@@ -145,4 +145,5 @@ def opened(calls):
 def flip(path, at=None):
     data = bytearray(path.read_bytes())
     data[len(data) // 2 if at is None else at] ^= 1
-    path.write_bytes(data)
+    with open(path, "r+b") as file:  # in place, because the disk may be full
+        file.write(data)
