@@ -295,7 +295,8 @@ bool auth_must_verify(void *ctx, const struct http_request *req)
            control_is_limited_key(store_control(store), token);
 }
 
-/* Only access tokens and valid keys get a specific error. Others keep the uniform 401. */
+/* Only access tokens and valid keys get a specific error. Others get the same 401 on every
+ * route, which names the scopes. */
 void auth_explain_refusal(void *ctx, struct http_request *req, enum http_auth auth, struct err *e)
 {
     unsigned scope = route_scope(req, auth);
@@ -312,6 +313,13 @@ void auth_explain_refusal(void *ctx, struct http_request *req, enum http_auth au
     } else if (oauth_token_of(req, &token) && check_route(*(struct store **)ctx, req, scope,
                                                           &caller, e) == ERR_INSUFFICIENT_SCOPE) {
         oauth_add_scope_challenge(req, &caller, scope);
+    } else if (!oauth_token_of(req, &token)) {
+        const struct err refusal = *e;
+
+        (void)err_set(e, refusal.code,
+                      "%.110s The history needs a key with history:read or history:write, and "
+                      "/metrics one with metrics:read; see `tallyman key create`.",
+                      refusal.text);
     }
     oauth_add_error_headers(req, e->code);
 }

@@ -86,6 +86,46 @@ async function cursor() {
   console.log(reader.cursor);
 }
 
+// The key is limited to the source `app`. filters.foreign is an event of another source.
+async function erase() {
+  const users = (count, key, stream = 'users') => Array(count).fill({ stream, record_key: key, kind: 'noted', payload: 'secret' });
+  const unerased = async () => (await list(client.replay({ source: 'app' }), (e) => e)).filter((e) => e.payload);
+  await client.append('app', [...users(1100, '7'), ...users(1, '8'), ...users(1, '7', 'orders')], { batchId: '1' });
+  const erasure = await client.erase('app', 'users', 7);
+  assert.deepEqual([erasure.state, erasure.events, erasure.erasure_event_ids.length], ['erased', 1100, 2]);
+  assert.deepEqual(await client.erase('app', 'users', '7'), erasure);
+  assert.deepEqual(await client.erase('app', 'users', 'nobody'), { state: 'erased', events: 0, erasure_event_ids: [] });
+  for (const names of [['app', 'users'], ['app', null, '8'], [null, 'users', '8'], ['app', ['users'], '8']]) {
+    await assert.rejects(client.erase(...names), TypeError);
+  }
+  const kept = (await unerased()).map((e) => e.event_id);
+  await assert.rejects(client.eraseEvents(kept[0]), TypeError);
+  await assert.rejects(client.eraseEvents([kept[0], filters.foreign]), { status: 403 });
+  assert.equal((await client.eraseEvents([kept[1], kept[1]])).events, 1);
+  console.log(...(await unerased()).map((e) => e.record_key));
+}
+
+async function eraseOne() {
+  console.log((await client.eraseEvents([filters.id], { wait: filters.wait })).state);
+}
+
+// Before, within and after the stored events, and after one more. Prints whole hours.
+async function lag() {
+  const reader = client.follow({ source: 'test' });
+  const events = reader[Symbol.asyncIterator]();
+  const ages = [await reader.lagMs(), await client.replay({ source: 'test', last: 1 }).lagMs()];
+  await events.next();
+  ages.push(await reader.lagMs());
+  await events.next();
+  await client.append('other', [event(1)], { batchId: '1' });
+  assert.deepEqual([await reader.lagMs(), await client.replay({ source: 'test', after: reader.cursor }).lagMs()], [0, 0]);
+  await client.append('test', [event(1)], { batchId: 'new' });
+  const age = await reader.lagMs();
+  assert.ok(age > 0 && age < 3_600_000);
+  await events.return();
+  console.log(ages.map((ms) => Math.round(ms / 3_600_000)).join(' '));
+}
+
 async function updateRecord() {
   const mine = event(0), seen = [];
   const rivals = [mine, event('other')];
@@ -162,7 +202,7 @@ async function api() {
 }
 
 try {
-  await { api, append, count, cursor, follow: read, replay: read }[command]();
+  await { api, append, count, cursor, erase, erase_one: eraseOne, follow: read, lag, replay: read }[command]();
 } catch (error) {
   if (!(error instanceof TallymanError)) throw error;
   console.log(error.name, error.status ?? '');

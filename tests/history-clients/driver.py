@@ -134,6 +134,44 @@ def cursor():
     print(reader.cursor)
 
 
+def erase():
+    """The key is limited to the source `app`. options["foreign"] is an event of another source."""
+    def users(count, key, stream="users"):
+        return [{"stream": stream, "record_key": key, "kind": "noted", "payload": "secret"}] * count
+
+    client.append("app", users(1100, "7") + users(1, "8") + users(1, "7", "orders"), batch_id="1")
+    erasure = client.erase("app", "users", 7)
+    assert (erasure["state"], erasure["events"], len(erasure["erasure_event_ids"])) == ("erased", 1100, 2)
+    assert client.erase("app", "users", "7") == erasure
+    assert client.erase("app", "users", "nobody") == {"state": "erased", "events": 0, "erasure_event_ids": []}
+    for names in ("app", "users", None), ("app", None, "8"), (None, "users", "8"), ("app", ["users"], "8"):
+        raises(TypeError, client.erase, *names)
+    kept = [e["event_id"] for e in client.replay(source="app") if e["payload"]]
+    raises(TypeError, client.erase_events, kept[0])
+    with raises(tallyman.ApiError) as caught:
+        client.erase_events([kept[0], options["foreign"]])
+    assert caught.exception.status == 403 and client.erase_events(kept[1:] * 2)["events"] == 1
+    print(*(e["record_key"] for e in client.replay(source="app") if e["payload"]))
+
+
+def erase_one():
+    print(client.erase_events([options["id"]], wait=options["wait"])["state"])
+
+
+def lag():
+    """Before, within and after the stored events, and after one more. Prints whole hours."""
+    reader = client.follow(source="test")
+    ages = [reader.lag(), client.replay(source="test", last=1).lag()]
+    next(reader)
+    ages.append(reader.lag())
+    next(reader)
+    client.append("other", [event(1)], batch_id="1")
+    assert reader.lag() == client.replay(source="test", after=reader.cursor).lag() == 0
+    client.append("test", [event(1)], batch_id="new")
+    assert 0 < reader.lag() < 3600
+    print(*(round(age / 3600) for age in ages))
+
+
 def update_record():
     mine, seen = event(0), []
     rivals = [mine, event("other")]

@@ -1,11 +1,19 @@
 // The operations of the history API.
-import { FrontierConflict } from './errors.js';
+import { FrontierConflict, Unavailable } from './errors.js';
 import type {
-  Abortable, AppendOptions, ClientOptions, Event, FollowOptions, NewEvent, Receipt, ReplayOptions, Retirement, Stream,
-  UpdateOptions,
+  Abortable, AppendOptions, ClientOptions, EraseOptions, Erasure, Event, FollowOptions, NewEvent, Receipt,
+  ReplayOptions, Retirement, Stream, UpdateOptions,
 } from './models.js';
-import { followPages, keepFailure, Reader, replayPages } from './reader.js';
+import { followPages, keepFailure, lagMs, Reader, replayPages } from './reader.js';
 import { type Endpoint, filterText, Operation, type Query } from './transport.js';
+
+const ERASURE_IDS_MAX = 1000; // in one request
+
+interface ErasureStatus {
+  erasure_event_id: string;
+  state: Erasure['state'];
+  error: string | null;
+}
 
 interface StreamPage {
   streams: Stream[];
@@ -87,7 +95,8 @@ export class Client {
     const { after = null, last, occurredSince, occurredUntil, recordKey, signal, ...filters } = options;
     const query = { record_key: recordKey, occurred_since: occurredSince, occurred_until: occurredUntil, ...filters };
     const operation = this.#operation(signal);
-    return new Reader(operation, replayPages<P>(operation, query, after, last), after);
+    const lagAt = (cursor: string | null) => lagMs(this.#operation(signal), query, cursor, last);
+    return new Reader(operation, replayPages<P>(operation, query, after, last), after, lagAt);
   }
 
   /** Iterates over the stored events that match, then over new ones. */
@@ -95,8 +104,9 @@ export class Client {
     checkIds(options);
     const { after = null, deadlineMs = Infinity, onCaughtUp, recordKey, signal, ...filters } = options;
     const operation = this.#operation(signal, deadlineMs);
-    const pages = followPages<P>(operation, { record_key: recordKey, ...filters }, after);
-    return new Reader(operation, pages, after, onCaughtUp);
+    const query = { record_key: recordKey, ...filters };
+    const lagAt = (cursor: string | null) => lagMs(this.#operation(signal), query, cursor);
+    return new Reader(operation, followPages<P>(operation, query, after), after, lagAt, onCaughtUp);
   }
 
   /** Iterates over the streams as they were at the first request. */
@@ -119,6 +129,44 @@ export class Client {
   /** Closes a source permanently. */
   retire(source: string, { signal }: Abortable = {}): Promise<Retirement> {
     return this.#operation(signal).call('/v1/sources/retire', {}, { source });
+  }
+
+  /** Permanently erases the payloads of one record's events. Needs history:read and history:erase. */
+  async erase(source: string, stream: string, recordKey: string, options: EraseOptions = {}): Promise<Erasure> {
+    checkOptions('erase', options, ['wait', 'signal']);
+    if ([source, stream].some((name) => !name || typeof name !== 'string')) {
+      throw new TypeError('erase needs one source and one stream, as strings');
+    }
+    const record = { source, stream, recordKey: filterText('recordKey', recordKey) };
+    const ids: string[] = [];
+    for await (const event of this.replay({ ...record, signal: options.signal })) ids.push(event.event_id);
+    return this.eraseEvents(ids, options);
+  }
+
+  /** Permanently erases the payloads of these events, and by default waits until they are gone. */
+  async eraseEvents(eventIds: Iterable<string>, options: EraseOptions = {}): Promise<Erasure> {
+    checkOptions('eraseEvents', options, ['wait', 'signal']);
+    if (typeof eventIds !== 'object' || !eventIds?.[Symbol.iterator]) throw new TypeError('expected an array of event IDs');
+    const { wait = true, signal } = options;
+    const ids = [...new Set([...eventIds].map((id) => filterText('eventIds', id)))].sort();
+    const erasure: Erasure = { state: 'erased', events: ids.length, erasure_event_ids: [] };
+    for (let at = 0; at < ids.length; at += ERASURE_IDS_MAX) {
+      const body = { event_ids: ids.slice(at, at + ERASURE_IDS_MAX) };
+      const recorded = await this.#operation(signal).call<ErasureStatus>('/api/v1/erasures', {}, body);
+      erasure.erasure_event_ids.push(recorded.erasure_event_id);
+    }
+    // Erasures finish in order, but a repeated request returns its earlier event.
+    const latest = [...erasure.erasure_event_ids].sort().at(-1);
+    if (latest === undefined) return erasure;
+    const polls = this.#operation(signal);
+    for (;;) {
+      const { state, error } = await polls.call<ErasureStatus>(`/api/v1/erasures/${latest}`, {});
+      if (state === 'erased' || !wait) return { ...erasure, state };
+      if (!await polls.backOff()) {
+        const cause = error ? `: ${error}` : '';
+        throw new Unavailable(`the erasure is recorded but still pending, and the server will continue${cause}`);
+      }
+    }
   }
 
   /**

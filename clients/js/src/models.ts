@@ -44,6 +44,14 @@ export interface Retirement {
   retirement_event_id: string;
 }
 
+export interface Erasure {
+  state: 'pending' | 'erased';
+  /** The number of events that were named. */
+  events: number;
+  /** The events that record the request. */
+  erasure_event_ids: string[];
+}
+
 /** Events that arrived together, possibly none, and the cursor to store once they are processed. */
 export interface Page<Payload = unknown> {
   events: Event<Payload>[];
@@ -74,6 +82,11 @@ export interface AppendOptions extends Abortable {
 export interface UpdateOptions extends Omit<AppendOptions, 'precondition'> {
   /** Loads only this record, and ignores changes to others. */
   recordKey?: string;
+}
+
+export interface EraseOptions extends Abortable {
+  /** With false, return once the erasure is recorded. The default is to wait until the payloads are gone. */
+  wait?: boolean;
 }
 
 export interface Filters {

@@ -73,6 +73,14 @@ export async function* followPages<P>(operation: Operation, query: Query, after:
   }
 }
 
+/** Asks the server, because what a slow reader has buffered is as old as the reader's lag. */
+export async function lagMs(operation: Operation, query: Query, cursor: Cursor, last?: number): Promise<number> {
+  const start = last && cursor === null ? { last, limit: null } : { after: cursor, limit: 1 };
+  const { events: [unread] } = await operation.call<{ events: Event[] }>('/v1/events', { ...query, ...start });
+  // Only 0 means caught up, also if the clocks differ.
+  return unread ? Math.max(Date.now() - Date.parse(unread.observed_at), 1) : 0;
+}
+
 /** A generator that has thrown would appear finished to a second loop. */
 export function keepFailure<T>(generator: AsyncGenerator<T>): AsyncGenerator<T> {
   const next = generator.next.bind(generator);
@@ -94,8 +102,14 @@ export class Reader<P = unknown> implements AsyncIterable<Event<P>> {
     private source: AsyncIterable<Page<P>>,
     /** Covers the events returned so far: store it, and pass it as `after` to resume. */
     public cursor: Cursor,
+    private lagAt: (cursor: Cursor) => Promise<number>,
     private onCaughtUp?: () => unknown,
   ) {}
+
+  /** The age of the first matching event after the cursor, or 0 if there is none. It makes one request. */
+  lagMs(): Promise<number> {
+    return this.lagAt(this.cursor);
+  }
 
   /** Ends the iteration without an error, even while it waits. */
   close(): void {

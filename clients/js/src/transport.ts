@@ -204,16 +204,17 @@ export class Operation {
         throw new RolledBack(`the history has no event ${query.after}. `
           + 'If it was restored or rolled back, rebuild what you derived from it');
       }
+      const succeeded = response.status === 200 || response.status === 202;
       const decoder = new TextDecoder();
       let errorText = '';
       while (!complete && errorText.length < ERROR_LENGTH_MAX) {
         const chunk = await this.receive(response.read(), timeoutMs, connection);
         complete = chunk === undefined;
         const text = decoder.decode(chunk, { stream: !complete });
-        if (response.status === 200) yield text;
+        if (succeeded) yield text;
         else errorText += text;
       }
-      if (response.status !== 200) throw refusal(response, errorText);
+      if (!succeeded) throw refusal(response, errorText);
     } finally {
       if (!complete) connection.abort();
     }

@@ -6,14 +6,15 @@ from enum import Enum
 from functools import partial
 from typing import Any, cast
 
-from .errors import FrontierConflict
-from .models import Event, NewEvent, Precondition, Receipt, Retirement, Stream
-from .reader import Reader, Resumable, follow_pages, replay_pages
+from .errors import FrontierConflict, Unavailable
+from .models import Erasure, Event, NewEvent, Precondition, Receipt, Retirement, Stream
+from .reader import Reader, Resumable, follow_pages, lag_seconds, replay_pages
 from .transport import Endpoint, Operation, Query, format_time
 
 AnyOf = str | Sequence[str]
 Time = str | date | None
 UNFILTERED: Any = object()  # not None, which is more likely a missing ID
+ERASURE_IDS_MAX = 1000  # in one request
 
 
 def filter_text(name: str, value: object) -> str:
@@ -98,7 +99,8 @@ class Client:
                         before=before, until=until, contains=contains, occurred_since=occurred_since,
                         occurred_until=occurred_until)
         operation = self._operation()
-        return Reader(operation, partial(replay_pages, operation, {**query, "last": last}, {}), after)
+        return Reader(operation, partial(replay_pages, operation, {**query, "last": last}, {}), after,
+                      partial(lag_seconds, self._operation, query, last))
 
     def follow(self, *, source: AnyOf | None = None, stream: AnyOf = UNFILTERED, kind: AnyOf | None = None,
                record_key: str = UNFILTERED, since: Time = None, after: str | None = None, deadline: float = math.inf,
@@ -106,7 +108,8 @@ class Client:
         """Iterates over the stored events that match, then over new ones. Reconnects for `deadline` seconds."""
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
         operation = Operation(self._endpoint, deadline)
-        return Reader(operation, partial(follow_pages, operation, {**query, "follow": "true"}), after, on_caught_up)
+        return Reader(operation, partial(follow_pages, operation, {**query, "follow": "true"}), after,
+                      partial(lag_seconds, self._operation, query, None), on_caught_up)
 
     def streams(self, *, source: str | None = None) -> Iterator[Stream]:
         """Iterates over the streams as they were at the first request."""
@@ -128,6 +131,30 @@ class Client:
     def retire(self, source: str) -> Retirement:
         """Closes a source permanently."""
         return cast(Retirement, self._operation().call("/v1/sources/retire", {}, {"source": source}))
+
+    def erase(self, source: str, stream: str, record_key: str, *, wait: bool = True) -> Erasure:
+        """Permanently erases the payloads of one record's events. Needs history:read and history:erase."""
+        if not (isinstance(source, str) and isinstance(stream, str)):
+            raise TypeError("erase needs one source and one stream, as strings")
+        with self.replay(source=source, stream=stream, record_key=filter_text("record_key", record_key)) as events:
+            return self.erase_events([event["event_id"] for event in events], wait=wait)
+
+    def erase_events(self, event_ids: Iterable[str], *, wait: bool = True) -> Erasure:
+        """Permanently erases the payloads of these events, and by default waits until they are gone."""
+        if isinstance(event_ids, (Mapping, str, bytes)):
+            raise TypeError(f"expected a list of event IDs, got {type(event_ids).__name__}")
+        ids = sorted({filter_text("event_ids", one) for one in event_ids})
+        requests = ({"event_ids": ids[at:at + ERASURE_IDS_MAX]} for at in range(0, len(ids), ERASURE_IDS_MAX))
+        recorded = [self._operation().call("/api/v1/erasures", {}, body)["erasure_event_id"] for body in requests]
+        polls = self._operation()
+        # Erasures finish in order, but a repeated request returns its earlier event.
+        while recorded and (status := polls.call(f"/api/v1/erasures/{max(recorded)}", {}))["state"] != "erased":
+            if not wait:
+                return Erasure(state="pending", events=len(ids), erasure_event_ids=recorded)
+            if not polls.back_off():
+                cause = f": {status['error']}" if status["error"] else ""
+                raise Unavailable(f"the erasure is recorded but still pending, and the server will continue{cause}")
+        return Erasure(state="erased", events=len(ids), erasure_event_ids=recorded)
 
     def update(self, source: str, stream: str, decide: Callable[[list[Event]], Iterable[NewEvent]], *,
                batch_id: str, record_key: str = UNFILTERED) -> Receipt | None:

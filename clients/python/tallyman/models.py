@@ -54,6 +54,14 @@ class Retirement(TypedDict):
     retirement_event_id: str
 
 
+class Erasure(TypedDict):
+    """`events` counts the events that were named, and `erasure_event_ids` are the events that record the request."""
+
+    state: Literal["pending", "erased"]
+    events: int
+    erasure_event_ids: list[str]
+
+
 class Page(NamedTuple):
     """Events that arrived together, possibly none, and the cursor to store once they are processed."""
 

@@ -3,7 +3,9 @@ import collections
 import concurrent.futures
 import contextlib
 import threading
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterator
+from datetime import datetime
 from typing import TypeVar
 
 from .errors import ReadFailed
@@ -56,6 +58,16 @@ def follow_pages(operation: Operation, query: Query) -> Pages:
             raise Transient(ConnectionError("the response was truncated"))
 
 
+def lag_seconds(new_operation: Callable[[], Operation], query: Query, last: int | None, cursor: str | None) -> float:
+    """Asks the server, because what a slow reader has buffered is as old as the reader's lag."""
+    start = {"last": last} if last and cursor is None else {"after": cursor, "limit": 1}
+    unread = new_operation().call("/v1/events", {**query, **start})["events"]
+    if not unread:
+        return 0.0
+    observed = datetime.fromisoformat(unread[0]["observed_at"].replace("Z", "+00:00"))
+    return max(time.time() - observed.timestamp(), 0.001)  # Only 0 means caught up, also if the clocks differ.
+
+
 T = TypeVar("T")
 
 
@@ -95,12 +107,19 @@ class Reader:
     """
 
     def __init__(self, operation: Operation, start: Callable[[], Pages], after: str | None,
-                 on_caught_up: Callable[[], object] | None = None) -> None:
-        self.cursor, self.caught_up = after, False
+                 lag_at: Callable[[str | None], float], on_caught_up: Callable[[], object] | None = None) -> None:
+        self.cursor, self.caught_up, self._lag_at = after, False, lag_at
         self._operation, self._start, self._pages, self._on_caught_up = operation, start, start(), on_caught_up
         self._events: collections.deque[Event] = collections.deque()
         self._page_cursor = after
         self._pending: concurrent.futures.Future[Page | None] | None = None
+
+    def lag(self) -> float:
+        """The age in seconds of the first matching event after the cursor, or 0 if there is none.
+
+        It makes one request. Any thread may call it.
+        """
+        return self._lag_at(self.cursor)
 
     def close(self) -> None:
         """Ends the iteration and closes the connection. Any thread may call it."""

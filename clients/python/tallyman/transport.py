@@ -217,7 +217,7 @@ class Operation:
 
 
 def check(response: http.client.HTTPResponse, query: Query) -> None:
-    if response.status != 200:
+    if response.status not in (200, 202):
         error = api_error(response.status, response.read(1 << 20))
         if response.status not in RETRY_STATUSES:
             raise error

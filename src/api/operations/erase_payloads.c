@@ -42,7 +42,12 @@ static int request_erasure(struct call *call, struct err *e)
         return err_set(e, ERR_INVALID_REQUEST, "event_ids must not be empty");
     }
     erasure_sort(&set);
-    r->job = (struct history_erasure){.set = set, .done = recorded, .ctx = call};
+    struct slice allowed = auth_sources(call->m->store, call->caller);
+    if (allowed.ptr != nullptr && (allowed.ptr = arena_copy(call->arena, allowed)) == nullptr) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the key's sources");
+    }
+    r->job =
+        (struct history_erasure){.set = set, .allowed = allowed, .done = recorded, .ctx = call};
     history_erase(call->m->history, call->request.carrier, &r->job);
     return CALL_PENDING;
 }
@@ -74,13 +79,19 @@ static int show_erasure(struct call *call, struct err *e)
         node_get_erasures(call->m->node, &p);
     }
     bool erased = uuid_cmp(id, &p.applied) <= 0;
+    /* The cause can name the server's files. */
+    const char *cause = caller_has(call->caller, SCOPE_INSTANCE_ADMIN)
+                            ? p.error
+                            : "the last attempt failed; `tallyman status` on the server says why";
     jw_text(call->out, "erasure_event_id", call_input(call, "erasure_event_id")->text);
     jw_cstr(call->out, "state", erased ? "erased" : "pending");
-    jw_cstr(call->out, "error", erased || p.error[0] == '\0' ? NULL : p.error);
+    jw_cstr(call->out, "error", erased || p.error[0] == '\0' ? NULL : cause);
     return 0;
 }
 
 #define ID_HELP "The id of the event that records the erasure"
+
+#define SCOPES_ERASING (SCOPE_HISTORY_ERASE | SCOPE_INSTANCE_ADMIN)
 
 static const struct field status[] = {
     FIELD(TEXT, "erasure_event_id", ID_HELP),
@@ -92,14 +103,14 @@ const struct operation erasures_operations[] = {
     // clang-format off
     {.id = "erase-payloads", .summary = "Erase the payloads of up to 1,000 history events",
      .method = HTTP_POST, .path = "/api/v1/erasures", .status = 202,
-     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,
+     .access = ACCESS_INSTANCE, .scopes = SCOPES_ERASING, .effect = EFFECT_DESTRUCTIVE,
      .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
      .input = FIELDS(FIELD(TEXTS, "event_ids", "The events' ids", .max = ERASURE_IDS_MAX)),
      .output = FIELDS(FIELD(TEXT, "erasure_event_id", ID_HELP)),
      .state_size = sizeof(struct request), .prepare = request_erasure},
     {.id = "get-erasure", .summary = "Show whether the payloads of an erasure are gone",
      .method = HTTP_GET, .path = "/api/v1/erasures/{erasure_event_id}", .status = 200,
-     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .access = ACCESS_INSTANCE, .scopes = SCOPES_ERASING, .effect = EFFECT_READ,
      .flags = OPERATION_WITHOUT_STORE,
      .input = FIELDS(PATH_FIELD(TEXT, "erasure_event_id", ID_HELP)), .output = status,
      .state_size = sizeof(struct uuid), .work = find_erasure, .reply = show_erasure},

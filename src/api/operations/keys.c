@@ -85,11 +85,10 @@ static int prepare_sources(struct call *call, struct err *e)
     if (!sources->given) {
         return 0;
     }
-    if ((key->scopes & (SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE)) == 0 ||
-        (key->scopes & SCOPE_INSTANCE_ADMIN) != 0) {
-        return err_set(
-            e, ERR_INVALID_KEY,
-            "sources needs the scope history:read or history:write, without instance:admin");
+    if ((key->scopes & SCOPES_HISTORY) == 0 || (key->scopes & SCOPE_INSTANCE_ADMIN) != 0) {
+        return err_set(e, ERR_INVALID_KEY,
+                       "sources needs the scope history:read, history:write or history:erase, "
+                       "without instance:admin");
     }
     return sources_input_read(call, ERR_INVALID_KEY, &key->sources, e);
 }
@@ -212,9 +211,10 @@ static const struct field create_input[] = {
 
 static const struct field create_instance_input[] = {
     FIELD(TEXT, "name", "The key's name", .optional = true),
-    FIELD(TEXTS, "scopes",
-          "instance:admin (the default), history:read, history:write or metrics:read",
-          .optional = true, .words = true),
+    FIELD(
+        TEXTS, "scopes",
+        "instance:admin (the default), history:read, history:write, history:erase or metrics:read",
+        .optional = true, .words = true),
     SOURCES_FIELD,
     {0}};
 

@@ -33,6 +33,7 @@ const SCOPES = {
   'events:read': 'See rejected and quarantined events',
   'events:edit': 'Retry, correct and delete events',
   'deliveries:read': 'See file deliveries',
+  'artifacts:read': 'See file deliveries, and send them to webhooks',
   'artifacts:write': 'Upload files',
   'artifacts:release': 'Release files',
   'artifacts:delete': 'Delete files',
@@ -42,6 +43,7 @@ const SCOPES = {
 const HISTORY_SCOPES = {
   'history:read': 'Read the history',
   'history:write': 'Append to the history, and retire sources',
+  'history:erase': 'Erase payloads from the history',
 };
 
 const PIPELINES_MAX = 1000;

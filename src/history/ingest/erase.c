@@ -40,6 +40,8 @@ static void check_events(void *ctx, struct http_body *body)
         job->e.code = move_to(job->h->journal, &job->set.ids[i], &reader, &l, &job->e);
         if (job->e.code == ERR_NOT_FOUND) {
             (void)err_set(&job->e, ERR_NOT_FOUND, "there is no event %.36s", id);
+        } else if (job->e.code == 0 && !sources_include(job->allowed, line_inner(l.source))) {
+            (void)err_set(&job->e, ERR_FORBIDDEN, "event %.36s is not in this key's sources", id);
         } else if (job->e.code == 0 && erasure_is_protected(&l)) {
             (void)err_set(&job->e, ERR_INVALID_REQUEST,
                           "event %.36s is a system event or a lineage marker, and cannot be erased",

@@ -10,6 +10,7 @@
 /* The caller zeroes it, fills the first part, and keeps it until `done` has run. */
 struct history_erasure {
     struct erasure_ids set;
+    struct slice allowed; /* the sources that the events may have, as in sources.h */
     /* Runs once on the event loop, after the commit or with an error that is safe to show. */
     void (*done)(void *ctx, const struct uuid *erasure_event_id, const struct err *e);
     void *ctx;

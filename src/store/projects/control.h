@@ -33,6 +33,7 @@
     X(DELIVERIES_READ, "deliveries:read")     \
     X(HISTORY_READ, "history:read")           \
     X(HISTORY_WRITE, "history:write")         \
+    X(HISTORY_ERASE, "history:erase")         \
     X(METRICS_READ, "metrics:read")           \
     X(INSTANCE_ADMIN, "instance:admin")
 
@@ -50,9 +51,10 @@ enum scope {
 #define SCOPES_ALL ((1u << SCOPE_COUNT) - 1)
 /* A key with only reports:read may be public, so it must not open what any other key does. */
 #define SCOPES_BUT_REPORTS (SCOPES_ALL & ~(unsigned)SCOPE_REPORTS_READ)
+/* The scopes that a key's sources limit. */
+#define SCOPES_HISTORY (SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE | SCOPE_HISTORY_ERASE)
 /* The only scopes that reach beyond one project. */
-#define SCOPES_INSTANCE \
-    (SCOPE_INSTANCE_ADMIN | SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE | SCOPE_METRICS_READ)
+#define SCOPES_INSTANCE  (SCOPE_INSTANCE_ADMIN | SCOPES_HISTORY | SCOPE_METRICS_READ)
 #define SCOPES_TEXT_SIZE 320
 /* Joins the names of the scopes in out, and returns out. */
 const char *scopes_text(unsigned scopes, const char *separator, char out[SCOPES_TEXT_SIZE]);

@@ -107,8 +107,8 @@ static int check_key(int64_t project, enum key_kind kind, struct slice name, uns
     }
     if (project == PROJECT_NONE && (scopes == 0 || (scopes & SCOPES_INSTANCE) != scopes)) {
         return err_set(e, ERR_INVALID_KEY,
-                       "an instance key takes instance:admin, history:read, history:write and "
-                       "metrics:read");
+                       "an instance key takes instance:admin, history:read, history:write, "
+                       "history:erase and metrics:read");
     }
     if (project != PROJECT_NONE && (scopes & SCOPE_INSTANCE_ADMIN) != 0) {
         return err_set(e, ERR_INVALID_KEY, "instance:admin needs a key made with --instance");

@@ -22,7 +22,7 @@ from waiting import HANG_SECONDS, wait_for
 PROJECT_SCOPES = {"events:write", "events:read", "events:edit", "query:read", "artifacts:release", "project:manage",
                   "deliveries:read", "artifacts:write", "artifacts:delete", "reports:read", "reports:write"}
 IMPLIED = {"projects:admin": {"project:manage", "deliveries:read"}, "artifacts:read": {"deliveries:read"}}
-SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write", "metrics:read"}
+SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write", "history:erase", "metrics:read"}
 
 # The exceptions to "a key opens only its own project". Each filtered operation needs its own isolation test.
 PUBLIC = {"get-openapi", "get-artifact", "create-session"}
@@ -74,7 +74,7 @@ def api():
 
 def test_every_operation_refuses_missing_and_wrong_keys(api):
     keys = {scope: api.key(scope) for scope in SCOPES}
-    foreign = api.key(*SCOPES, project="other")
+    foreign = api.key(*SCOPES - {"history:erase"}, project="other")  # that scope reaches beyond a project
     for name, operation in api.contract.operations.items():
         assert (operation["x-access"] == "public") == (name in PUBLIC), name
         assert (operation["x-access"] == "filtered") == (name in FILTERED), name

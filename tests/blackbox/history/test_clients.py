@@ -1,5 +1,6 @@
 """The Python and JavaScript clients, packaged and installed outside the checkout, against real servers."""
 import contextlib
+import fcntl
 import json
 import math
 import os
@@ -17,6 +18,7 @@ import cluster_kit
 import pytest
 from conftest import ROOT, batch, event, kill_with_children, replay_all, tallyman
 from waiting import HANG_SECONDS, wait_for
+from wrong_clock import restart_with_clock
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly, pytest.mark.no_engine]
 postgres = cluster_kit.postgres
@@ -171,6 +173,28 @@ def test_every_operation(package, make_server, workdir, unix):
     assert package.run("api", url, token="secret") == ["passed"]
     assert package.run("follow", server.url, token="wrong") == ["ApiError", "401"]
     assert package.run("append", url, token="secret", bytes=17 << 20, deadline=30) == ["ApiError", "413"]
+
+
+def test_an_application_erases_its_own_records(package, server):
+    foreign = server.append(batch("b", source="other")).json["last_event_id"]
+    key = server.cli("key", "create", "--instance", "--scopes", "history:read,history:write,history:erase",
+                     "--sources", "app", "--json", check=0).stdout
+    assert package.run("erase", server.url, token=json.loads(key)["token"], foreign=foreign) == ["8"]
+    url, backup_lock = f"unix:{server.socket_path}", os.open(server.data / "journal/segments", os.O_RDONLY)
+    try:
+        fcntl.flock(backup_lock, fcntl.LOCK_SH)
+        assert package.run("erase_one", url, id=foreign, wait=False) == ["pending"]
+        assert package.run("erase_one", url, id=foreign, wait=True, deadline=0.5) == ["Unavailable"]
+    finally:
+        os.close(backup_lock)
+    assert package.run("erase_one", url, id=foreign, wait=True) == ["erased"]
+    assert replay_all(server, source="other")[0]["payload"] is None
+
+
+def test_a_reader_knows_its_lag(package, server):
+    for hours in 5, 2:
+        restart_with_clock(server, -hours * 3600).append(batch(f"b{hours}"))
+    assert package.run("lag", restart_with_clock(server, 0).url) == ["5", "2", "2"]
 
 
 def test_an_append_is_retried_until_its_deadline(package, server, relay):

@@ -490,8 +490,9 @@ def test_web_pages_and_foreign_hosts_are_refused_on_tcp(server):
                                ("GET", "/metrics")):
             answer = server.request(method, target, headers=headers)
             assert answer.status == 401, (headers, target)
-            assert answer.json == {"error": "unauthorized",
-                                   "message": "The request does not have valid authorization."}
+            assert answer.json == {"error": "unauthorized", "message": (
+                "The request does not have valid authorization. The history needs a key with history:read or "
+                "history:write, and /metrics one with metrics:read; see `tallyman key create`.")}
     assert server.get("/v1/events", headers={"Host": "localhost:1"}).status == 200
     assert server.get("/v1/events", headers={"Origin": "http://evil.example"}, unix=True).status == 200
     assert server.get("/healthz", headers={"Origin": "http://evil.example"}).status == 200
@@ -510,7 +511,7 @@ def test_token(make_server, workdir):
             answer = server.get(target, headers=headers)
             assert answer.status == 401
             bodies.add(answer.body)
-    assert len(bodies) == 1
+    assert len(bodies) == 1 and b"history:read or history:write" in bodies.pop()
     good = {"Authorization": "Bearer sesame-123"}
     assert server.get("/v1/events", headers=good).status == 200
     assert server.get("/v1/events", headers={**good, "Origin": "http://a.example", "Host": "x.example"}).status == 200

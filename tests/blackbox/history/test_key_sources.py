@@ -7,7 +7,7 @@ import capture_cluster
 import cluster_kit
 import pytest
 from conftest import batch, event
-from waiting import HANG_SECONDS
+from waiting import HANG_SECONDS, wait_for
 
 pytestmark = pytest.mark.no_engine
 postgres, instance = cluster_kit.postgres, capture_cluster.instance
@@ -97,6 +97,29 @@ def test_writes_need_the_source(server):
             "predecessor_final_frontier": retired.json.get("final_frontier", ids[source])})
         assert server.append(batch("first", marker, source="next"), headers=key).status == status
     assert len(server.get("/v1/events?source=payroll", unix=True).json["events"]) == 1
+
+
+def test_an_erasure_needs_its_scope_and_the_source(server):
+    server.cli("project", "create", "web", check=0)
+    ids = fill(server)
+
+    def erase(key, *sources):
+        return post(server, "/api/v1/erasures", {"event_ids": [ids[source] for source in sources]}, key)
+
+    def erased():
+        return [e["source"] for e in server.get("/v1/events", unix=True).json["events"] if e["payload"] is None]
+
+    key = new_key(server, scopes="history:erase")
+    assert "history:erase" in erase(new_key(server), "crm").json["message"]
+    for sources in ["payroll"], ["sho"], ["crm", "shop2"]:
+        refused = erase(key, *sources)
+        assert refused.status == 403 and sources[-1] not in refused.json["message"]
+    assert len(server.get("/v1/events", unix=True).json["events"]) == 5
+    assert server.get("/v1/events", headers=key).status == server.append(batch("new"), headers=key).status == 401
+    for one, sources in (key, ["crm", "shop"]), (new_key(server, None, "web", "history:erase"), ["payroll"]):
+        path = "/api/v1/erasures/" + erase(one, *sources).json["erasure_event_id"]
+        wait_for(lambda: server.get(path, headers=one).json["state"] == "erased", "the erasure")
+    assert erased() == ["crm", "payroll", "shop"]
 
 
 def test_a_mistake_creates_no_wider_key(server):

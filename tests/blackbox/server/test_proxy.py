@@ -57,7 +57,7 @@ def test_the_history_and_metrics_need_a_credential_on_loopback(server):
         refused = server.get("/metrics", headers=bearer(key), unix=unix)
         assert (refused.status, refused.json["message"]) == (401, "This key lacks the scope metrics:read.")
     unknown = server.get("/metrics", headers=bearer("tms_unknown"), unix=True)
-    assert unknown.json["message"].endswith("Send a valid service key.")
+    assert "Send a valid service key. " in unknown.json["message"]
     assert server.get("/metrics", headers=bearer(key)).status == 401
     assert statuses(server, {}, unix=True) == {200}
 
