@@ -17,6 +17,7 @@
     X(rejected) \
     X(quarantine) \
     X(events) \
+    X(import_check) \
     X(erase_user) \
     X(mutations) \
     X(person_build) \

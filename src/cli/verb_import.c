@@ -177,7 +177,10 @@ static void read_project(struct run *run, const char *path)
     const char *source = run->options.attempt != NULL ? IMPORT_DEFAULT_SOURCE : run->options.source;
 
     import_project_read(run->target, path, source, only_warns(run), project);
-    if (project->failed && !only_warns(run)) {
+    if (project->refusal.code != 0 && !only_warns(run)) {
+        output_error(VERB, "%s", project->refusal.text);
+        run->files.stopped = true;
+    } else if (project->failed && !only_warns(run)) {
         output_error(VERB,
                      "nothing was stored, because this could not be checked: %s; run it again, or "
                      "add --yes to import without that check",

@@ -3,30 +3,9 @@
 
 #include <stdio.h>
 
-#include "base/text.h"
 #include "base/timefmt.h"
 
 #define US_PER_SECOND 1000000
-
-/* An older server ignores the parameter, and would store the events. */
-static bool offers_dry_run(struct import_effects *fx)
-{
-    struct client_request request = fx->dry_run;
-    struct client_answer response = {0};
-    struct client *client = NULL;
-    struct slice echo;
-    struct err e = {0};
-
-    request.post = true;
-    request.body = SLICE("{}"); /* an invalid line, since an empty body is refused */
-    bool offered = fx->client != NULL && client_copy(&client, fx->client, &e) == 0 &&
-                   client_do(client, &request, &response, &e) == 0 && response.status == 200 &&
-                   json_member(buf_slice(&response.body), SLICE("dry_run"), &echo);
-    fx->is_refused = import_is_refusal(&response);
-    client_answer_free(&response);
-    client_close(client);
-    return offered;
-}
 
 static void stop_probing(struct import_effect *effect)
 {
@@ -46,9 +25,8 @@ static void probe(struct import_effects *fx, struct import_effect *effect, struc
     if (!effect->is_possible) {
         effect->is_possible = true;
         effect->probed.messages.is_silent = true;
-        if (!fx->messages->is_confirmed && offers_dry_run(fx) &&
-            import_open(&effect->probe, fx->client, fx->retry_s, &fx->dry_run, &effect->probed,
-                        &e) != 0) {
+        if (!fx->messages->is_confirmed && import_open(&effect->probe, fx->client, fx->retry_s,
+                                                       &fx->dry_run, &effect->probed, &e) != 0) {
             stop_probing(effect);
         }
     }
@@ -59,10 +37,19 @@ static void probe(struct import_effects *fx, struct import_effect *effect, struc
 
 /* ---- live events ---- */
 
+/* Reports count Segment's page and screen calls as views, whatever their names. */
+static struct slice counted_name(const struct import_effects *fx, const struct import_event *event)
+{
+    if (slice_eq(event->type, SLICE("page"))) {
+        return SLICE("$pageview");
+    }
+    return slice_eq(event->type, SLICE("screen")) ? SLICE("$screen") : buf_slice(&fx->name);
+}
+
 static void check_period(struct import_effects *fx, const char *file, uint64_t line,
                          const struct import_event *event)
 {
-    const struct import_project *p = &fx->project;
+    const struct import_period *live = import_project_period(&fx->project, counted_name(fx, event));
     const struct import_options *o = fx->options;
     /* Exports often cut times to whole seconds, so the limits are cut too. */
     int64_t time_s = event->time_us / US_PER_SECOND;
@@ -70,13 +57,16 @@ static void check_period(struct import_effects *fx, const char *file, uint64_t l
      * were imported earlier look like live events, and --before would leave out all the others. */
     bool keeps_identity = event->is_own_export && o->id == NULL && o->attempt == NULL;
 
-    if (keeps_identity || p->first_live_us == 0 || time_s < p->first_live_us / US_PER_SECOND ||
-        time_s > p->last_live_us / US_PER_SECOND) {
+    if (keeps_identity || live == nullptr || time_s < live->first_us / US_PER_SECOND ||
+        time_s > live->last_us / US_PER_SECOND) {
         return;
     }
     if (!fx->overlap.is_possible) {
         (void)snprintf(fx->overlap_file, sizeof fx->overlap_file, "%s", file);
         fx->overlap_line = line;
+    }
+    if (!fx->overlap.is_possible || live->first_us < fx->overlap_start_us) {
+        fx->overlap_start_us = live->first_us;
     }
     fx->overlaps_segment |= event->is_segment;
     fx->looks_live |= event->is_own_export ||
@@ -94,7 +84,7 @@ static void report_overlap(struct import_effects *fx)
                                "--source with the name of its write key"
                              : "";
 
-    timefmt_us(when, fx->project.first_live_us);
+    timefmt_us(when, fx->overlap_start_us);
     if (fx->project.cannot_query) {
         import_messages_doubt(
             fx->messages, fx->overlap_file, fx->overlap_line,
@@ -106,8 +96,9 @@ static void report_overlap(struct import_effects *fx)
     }
     import_messages_doubt(
         fx->messages, fx->overlap_file, fx->overlap_line,
-        "the import overlaps the project's live events, or an earlier import with another source; "
-        "what both recorded counts twice unless it has the same ID. %s record the same activity, "
+        "the import overlaps events of the same name, from live capture or an import with another "
+        "source; what both recorded counts twice unless it has the same ID. %s record the same "
+        "activity, "
         "pass --before %.19sZ%s",
         fx->options->before != NULL
             ? "Test events from before you went live also cause this; in that case, keep your "
@@ -120,11 +111,13 @@ static void report_overlap(struct import_effects *fx)
 
 static bool sends(const struct import_webhook *hook, struct slice name)
 {
-    struct slice rest = buf_slice(&hook->names);
-    bool found = rest.len == 0;
+    const struct name_hash *hashes = (const void *)hook->names.ptr;
+    size_t count = hook->names.len / sizeof *hashes;
+    bool found = count == 0;
+    const struct name_hash hash = found ? (struct name_hash){} : name_hash_of(name);
 
-    while (!found && rest.len > 0) {
-        found = slice_eq(text_take_until(&rest, '\0'), name);
+    for (size_t i = 0; !found && i < count; i++) {
+        found = memcmp(&hashes[i], &hash, sizeof hash) == 0;
     }
     return found;
 }
@@ -135,10 +128,6 @@ static void check_webhooks(struct import_effects *fx, const struct import_event 
     size_t count = fx->project.webhooks.len / sizeof *hooks;
     bool is_sent = false;
 
-    buf_clear(&fx->name);
-    if (count > 0 && event->name.len > 0) {
-        json_unescape(event->name, &fx->name);
-    }
     for (size_t i = 0; i < count; i++) {
         if (sends(&hooks[i], buf_slice(&fx->name))) {
             hooks[i].is_reached = is_sent = true;
@@ -171,11 +160,12 @@ static void report_webhooks(struct import_effects *fx)
 void import_effects_add(struct import_effects *fx, const char *file, uint64_t line,
                         const struct import_event *event)
 {
+    buf_clear(&fx->name);
+    if (event->name.len > 0) {
+        json_unescape(event->name, &fx->name);
+    }
     check_period(fx, file, line, event);
     check_webhooks(fx, event);
-    if (fx->project.lacked[0] != '\0' && !has_new_event(&fx->unchecked)) {
-        probe(fx, &fx->unchecked, event->text);
-    }
 }
 
 static bool takes_place(struct import_effect *effect)
@@ -199,20 +189,12 @@ void import_effects_settle(struct import_effects *fx, bool is_whole)
     if (takes_place(&fx->webhook)) {
         report_webhooks(fx);
     }
-    if (takes_place(&fx->unchecked) && !fx->is_refused && !fx->is_unchecked_reported) {
-        fx->is_unchecked_reported = true;
-        import_messages_doubt(fx->messages, NULL, 0,
-                              "the import may count events twice or send them to a webhook; to "
-                              "check that, use a key that also has %s",
-                              fx->project.lacked);
-    }
 }
 
 void import_effects_free(struct import_effects *fx)
 {
     stop_probing(&fx->overlap);
     stop_probing(&fx->webhook);
-    stop_probing(&fx->unchecked);
     import_project_free(&fx->project);
     buf_free(&fx->name);
 }

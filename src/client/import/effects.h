@@ -20,14 +20,14 @@ struct import_effects {
         bool is_possible;
         struct import *probe; /* gets the events that would have it; NULL if all count as new */
         struct import_totals probed;
-    } overlap, webhook, unchecked; /* any event has the last, if the key lacks a scope */
-    char overlap_file[512];        /* with the line: the first event in the live period */
+    } overlap, webhook;
+    char overlap_file[512]; /* with the line: the first event in a live period */
     uint64_t overlap_line;
-    bool is_overlap_reported, is_unchecked_reported;
+    int64_t overlap_start_us; /* of the earliest period that an event is in */
+    bool is_overlap_reported;
     bool overlaps_segment; /* one of the overlapping events is a Segment call */
-    bool is_refused;       /* the key may not import, which the import itself reports */
     bool looks_live;       /* the overlapping events would count as live once they are stored */
-    struct buf name;       /* scratch */
+    struct buf name;       /* of the current event */
 };
 
 void import_effects_add(struct import_effects *fx, const char *file, uint64_t line,

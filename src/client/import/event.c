@@ -146,6 +146,7 @@ const char *import_event_read(const struct import_options *o, struct slice recor
         f[DISTINCT_ID].len == 0 && f[TYPE].len + f[USER_ID].len + f[ANONYMOUS_ID].len > 0;
     out->is_stamped = out->is_segment && f[SEGMENT_RECEIVED].len > 0;
     out->name = import_text(import_either(f[EVENT], f[NAME]));
+    out->type = out->is_segment || f[RECEIVED_AT].len > 0 ? import_text(f[TYPE]) : SLICE("");
     out->user = import_text(import_either(f[DISTINCT_ID], f[USER_ID]));
     out->has_uuid =
         !out->is_segment && (read_uuid(f[UUID], &out->uuid) || read_uuid(f[ID], &out->uuid));

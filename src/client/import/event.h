@@ -26,9 +26,10 @@ struct import_event {
     int64_t time_us; /* after --timezone */
     int64_t written_us, processed_us;
     struct slice text, name, user;
-    struct slice id;  /* the value that --id names */
-    struct uuid uuid; /* with has_uuid; import_event_rewrite replaces it */
-    int64_t copy;     /* for line->counts_copies: the file's earlier records with this UUID */
+    struct slice type; /* of a Segment call or a row of the `events` view; otherwise empty */
+    struct slice id;   /* the value that --id names */
+    struct uuid uuid;  /* with has_uuid; import_event_rewrite replaces it */
+    int64_t copy;      /* for line->counts_copies: the file's earlier records with this UUID */
 };
 
 /* Sets before_us and zone. Fails with ERR_USAGE. Call it before any thread starts. */

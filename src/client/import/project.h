@@ -4,22 +4,30 @@
 #define CLIENT_IMPORT_PROJECT_H
 
 #include "client/client.h"
+#include "events/ingest/name_hash.h"
 
 struct import_webhook {
     char label[256];  /* its ID and name */
-    struct buf names; /* of the events that it sends, each with a NUL; empty for all */
+    struct buf names; /* of struct name_hash: the events that it sends; empty for all */
     bool is_reached, is_reported;
 };
 
+/* When live events of one name were recorded. */
+struct import_period {
+    struct name_hash name; /* first */
+    int64_t first_us;
+    int64_t last_us; /* INT64_MAX unless the events arrived late, as an import's do */
+};
+
 struct import_project {
-    int64_t first_live_us; /* 0: it has no live events */
-    int64_t last_live_us;  /* INT64_MAX unless they all arrived late, as an import's do */
     char timezone[65];
-    struct buf webhooks; /* of struct import_webhook */
-    char unchecked[400]; /* which checks are left out, and why; or empty */
-    char lacked[64];     /* the scopes that were refused, or empty */
-    bool failed;         /* the reason is not that the key or the server lacks the means */
-    bool cannot_query;   /* the server; first_live_us is then when the project was created */
+    struct buf webhooks;       /* of struct import_webhook */
+    struct buf periods;        /* of struct import_period, sorted by name */
+    struct import_period life; /* since the project was created, for any name */
+    char unchecked[400];       /* which checks are left out, and why; or empty */
+    struct err refusal;        /* why the server refuses the key or the project, if it does */
+    bool failed;               /* the reason is not that the server lacks the means */
+    bool cannot_query;         /* the server, so `life` stands for every period */
 };
 
 /* `path` is the project's in the API. Events of `source` and of the default source do not count as
@@ -27,8 +35,9 @@ struct import_project {
  * zeroed. */
 void import_project_read(struct client_target target, const char *path, const char *source,
                          bool only_warns, struct import_project *out);
-/* Whether the key may not make that request. */
-bool import_is_refusal(const struct client_answer *response);
+/* Null if no live event has that name. */
+const struct import_period *import_project_period(const struct import_project *p,
+                                                  struct slice name);
 void import_project_free(struct import_project *p);
 
 #endif

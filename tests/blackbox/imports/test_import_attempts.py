@@ -72,7 +72,8 @@ def test_the_uuid_of_an_attempt_never_changes(client):
 
 
 def test_an_attempt_overlaps_the_live_events_that_would_have_been_its_duplicates(client):
-    client.capture(distinct_id="live")
+    client.capture("e", distinct_id="live")
+    client.capture("$pageview", distinct_id="live")
     client.settle()
     later = rfc3339(time.time() + 5)
     for case in ([own_export(later)], [segment(later), "--source", "web"]):
@@ -90,7 +91,7 @@ def test_an_umami_row_without_a_name_names_its_column(client):
     pytest.param([], [b"\x04"], 0, id="end of input"),
     pytest.param([], [b""], 0, marks=pytest.mark.slow, id="unanswered")])
 def test_a_terminal_is_asked_before_anything_is_stored(client, workdir, flags, answers, imported):
-    client.send(event("live", at=time.time() - 60))
+    client.send(event("live", name="a", at=time.time() - 60))
     client.settle()
     (workdir / "rows").write_text("".join(map(line, range(1001))) + "".join(
         line(name, timestamp=rfc3339(time.time())) for name in "ab"))
@@ -118,7 +119,7 @@ def test_a_terminal_is_asked_before_anything_is_stored(client, workdir, flags, a
     ('"$@" rows', True), ('"$@" rows & wait $!', False), ('"$@" rows 2>&1 | cat', False),
     ('cat rows | "$@" -', False), ('"$@" -', False)], ids=["foreground", "background", "logged", "piped", "pasted"])
 def test_a_shell_job_asks_only_if_it_can_read_an_answer(client, workdir, script, asks):
-    client.send(event("live", at=time.time() - 60))
+    client.send(event("live", name="a", at=time.time() - 60))
     client.settle()
     rows = "".join(line(name, timestamp=rfc3339(time.time())) for name in "ab")
     (workdir / "rows").write_text(rows)

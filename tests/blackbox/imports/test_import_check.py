@@ -2,6 +2,7 @@
 import gzip
 import json
 import os
+import re
 import resource
 import signal
 import time
@@ -10,8 +11,9 @@ import uuid
 import pytest
 
 from both_engines import engines, serving
-from capture_kit import rfc3339
+from capture_kit import Door, rfc3339
 from conftest import free_port, tallyman
+from contract import Contract
 from export_client import server_flags
 from person_client import Persons, event
 from import_files import SAMPLES, archive
@@ -210,7 +212,7 @@ def test_mixpanels_equal_rows_without_ids_each_count_as_they_do_there(client, lo
 
 def test_an_overlap_is_refused_only_for_new_events(client, load_file):
     old, recent = orders(1500), orders(2, rfc3339(time.time() - 30))
-    client.send(event("live", at=time.time() - 60))
+    client.send(event("live", name="order", at=time.time() - 60))
     client.settle()
     totals, messages = load_file(HEADER + old + recent, check=2)
     assert totals == (0, 0, 0) and "export:1502: the import overlaps" in messages
@@ -219,6 +221,31 @@ def test_an_overlap_is_refused_only_for_new_events(client, load_file):
     assert load(client, HEADER + recent, check=2)[0] == (0, 0, 0)
     assert load_file(HEADER + recent, "--yes")[0] == (2, 0, 0)
     assert load_file(HEADER + old + recent)[0] == (0, 1502, 0)
+
+
+def test_a_nightly_import_overlaps_only_live_events_of_its_own_names(client, load_file):
+    now = int(time.time())
+    client.send(event("live", name="$pageview", at=now - 600), event("live", name="Käufe", at=now - 300))
+    client.settle()
+    for night in range(2):
+        tonight = orders(2 + night, rfc3339(now - 30))
+        assert load_file(HEADER + tonight, "--id", "order_id") == ((2 - night, 2 * night, 0), "")
+        assert load_file(HEADER + f"lead,ann,{rfc3339(now)},{night},\n", "--source", "crm")[0] == (1, 0, 0)
+        client.settle()
+    assert load_file(HEADER + f"Käufe,ann,{rfc3339(now - 400)},1,\n")[0] == (1, 0, 0), "before the first live one"
+    page = {"type": "page", "name": "Home", "userId": "u", "messageId": "m", "timestamp": rfc3339(now)}
+    assert load_file(lines([{**page, "type": "screen"}]))[0] == (1, 0, 0)
+    for text, start in (line("Käufe", timestamp=rfc3339(now)), 300), (lines([{**page, "messageId": "n"}]), 600):
+        assert f"--before {rfc3339(now - start)[:19]}Z" in load_file(text, check=2)[1]
+
+
+def test_live_segment_pages_count_as_views(client, load_file):
+    now = int(time.time())
+    page = {"type": "page", "name": "Home", "userId": "u", "messageId": "m", "timestamp": rfc3339(now - 60)}
+    load_file(lines([page]), "--source", "web")
+    client.settle()
+    assert load_file(line("Home", timestamp=rfc3339(now)))[0] == (1, 0, 0)
+    assert "overlaps" in load_file(lines([mixpanel("$mp_web_page_view", "u", now)]), check=2)[1]
 
 
 def test_another_sources_import_overlaps_only_its_own_period(client, load_file):
@@ -260,15 +287,27 @@ def test_the_endpoints_dry_run_only_counts(client):
     assert len(client.view("events")) == 1 and client.profiles() == {}
 
 
-def test_a_check_that_is_not_allowed_or_fails_stores_nothing(client, workdir):
-    (workdir / "rows").write_text(line())
-    env = {**os.environ, "TALLYMAN_TOKEN": client.key("events:write")}
-    command = "import", client.name, workdir / "rows", "--url", client.server.url
-    for flags in [], ["--dry-run"]:
-        result = tallyman(*command, *flags, env=env)
-        assert result.returncode == 2 and "also has project:manage and query:read" in result.stderr
-    assert tallyman(*command[:2], "-", *command[3:], input=line(), env=env).returncode == 2
-    assert tallyman(*command, "--yes", env=env).stdout.startswith("1 imported")
-    assert tallyman(*command, env=env).returncode == 0, "nothing is new"
-    result = tallyman("import", client.name, workdir / "rows", "--url", f"http://127.0.0.1:{free_port()}", env=env)
-    assert result.returncode == 1 and "nothing was stored, because this could not be checked" in result.stderr
+def test_a_key_that_may_import_is_checked_without_reading_names(client, workdir):
+    client.send(event("live", name="secret plan", at=time.time() - 60))
+    add_webhook(client, "refund")
+    client.settle()
+    key = client.key("events:write")
+
+    def remote(name, *flags, url=client.server.url):
+        (workdir / "rows").write_text(line(name, timestamp=rfc3339(time.time()), uuid=str(uuid.uuid4())))
+        result = tallyman("import", client.name, workdir / "rows", "--url", url, *flags,
+                          env={**os.environ, "TALLYMAN_TOKEN": key})
+        return result.returncode, result.stderr
+
+    assert remote("order") == remote("order", "--dry-run") == (0, "")
+    for name, cause in ("secret plan", "the import overlaps"), ("refund", "will send imported events"):
+        code, messages = remote(name)
+        assert code == 2 and cause in messages and "crm" not in messages
+    contract = Contract(client.server)
+    for name in "target", "live-events":
+        response = Door(client.server).call("GET", f"/api/v1/projects/{client.name}/import/{name}", None,
+                                            {"Authorization": f"Bearer {key}"}, unix=False)
+        assert contract.check(f"get-import-{name}", response).status == 200
+        assert not re.search(b"secret|refund|crm|127.0.0.1", response.body)
+    code, messages = remote("order", url=f"http://127.0.0.1:{free_port()}")
+    assert code == 1 and "nothing was stored, because this could not be checked" in messages

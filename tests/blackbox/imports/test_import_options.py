@@ -167,9 +167,11 @@ def test_webhooks_that_will_fire_are_named_if_the_key_may_list_them(client):
     warnings = dry_run(client, text, "--yes")
     assert re.findall(r"webhook pl_\w+ \((\w+)\)", warnings) == ["crm", "all"]
     env = {**os.environ, "TALLYMAN_TOKEN": client.key("events:write")}
-    for url, code in (client.server.url, 2), (f"http://127.0.0.1:{free_port()}", 0):
-        result = tallyman("import", client.name, "--url", url, "--dry-run", "-", input=text, env=env)
-        assert result.returncode == code and "pl_" not in result.stderr and "not checked: webhooks" in result.stderr
+    command = "import", client.name, "--dry-run", "-", "--url"
+    result = tallyman(*command, client.server.url, input=text, env=env)
+    assert result.returncode == 2 and len(re.findall(r"webhook pl_\w+ will send", result.stderr)) == 2
+    result = tallyman(*command, f"http://127.0.0.1:{free_port()}", input=text, env=env)
+    assert result.returncode == 0 and "not checked: webhooks" in result.stderr
     assert load(client, text, "--yes") == ((3, 0, 0), warnings)
 
 
