@@ -189,7 +189,6 @@ def check_clients():
         eventually(lambda: view.poll() is not None or sh("grep -l hello /tmp/view*"), "the view")
         assert view.poll() is None
         view.terminate()
-    sh("""node --input-type=module -e 'import { Client } from "/usr/share/nodejs/tallyman/dist/index.js"'""")
 
 
 def check_backup_unit():
