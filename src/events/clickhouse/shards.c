@@ -163,7 +163,7 @@ bool shards_check(const struct script *like, struct sink_result *r)
 {
     struct shards *shards = like->target->shards;
     struct script s = script_like(like, 0);
-    int64_t found[SHARDS_MAX] = {0}, tables[SHARDS_MAX];
+    int64_t found[SHARDS_MAX] = {}, tables[SHARDS_MAX] = {};
     unsigned count = ask_cluster(&s, found);
     bool asked = false;
 

@@ -16,8 +16,11 @@ static int copy(struct upload *u, int fd, uint64_t at, uint64_t size, struct bla
 {
     struct bulk reader = {.uncached = true};
     char *piece = malloc(UPLOAD_PIECE_BYTES);
-    int r = piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a part") : 0;
+    int r = 0;
 
+    if (piece == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a part");
+    }
     for (uint64_t done = 0; r == 0 && done < size;) {
         size_t n = size - done < UPLOAD_PIECE_BYTES ? (size_t)(size - done) : UPLOAD_PIECE_BYTES;
         int64_t got = bulk_read(&reader, fd, piece, n, done);
