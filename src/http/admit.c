@@ -158,8 +158,6 @@ static void start_body(struct http_conn *c, struct http_request *req)
     c->state = HTTP_CONN_BODY;
     c->body_last_ms = c->server->now_ms;
     if (first) {
-        c->body_start_ms = c->server->now_ms;
-        c->body_bytes = 0;
         c->continue_due = req->head.expect == HTTP_EXPECT_CONTINUE;
     }
 }

@@ -116,9 +116,8 @@ static bool step_head(struct http_conn *c, const char *p, size_t n, size_t *used
     return true;
 }
 
-static void body_progress(struct http_conn *c, size_t n)
+static void body_progress(struct http_conn *c)
 {
-    c->body_bytes += n;
     c->body_last_ms = c->server->now_ms;
     c->continue_due = false;
 }
@@ -141,7 +140,7 @@ static bool step_length(struct http_conn *c, struct http_request *req, const cha
     uint64_t left = req->head.length - req->body.len;
     size_t take = (uint64_t)n < left ? n : (size_t)left;
 
-    body_progress(c, take);
+    body_progress(c);
     buf_put(&req->body, p, take);
     *used = take;
     return body_taken(c, req);
@@ -164,7 +163,7 @@ static bool step_chunks(struct http_conn *c, struct http_request *req, const cha
         return c->state == HTTP_CONN_BODY;
     }
     got = http_chunks_step(&c->chunks, body_max, p, n, used, &data);
-    body_progress(c, *used);
+    body_progress(c);
     if (got == ERR_BODY_TOO_LARGE && req->route->on_overflow != NULL) {
         req->route->on_overflow(req->route->ctx, req);
     }
@@ -343,7 +342,7 @@ static void take_received(struct http_conn *c, enum source source, size_t n)
     if (source == SOURCE_BODY) {
         struct http_request *req = TAILQ_LAST(&c->queue, http_request_list);
 
-        body_progress(c, n);
+        body_progress(c);
         req->body.len += n;
         (void)body_taken(c, req);
     } else if (source == SOURCE_KEPT) {

@@ -124,9 +124,7 @@ struct http_conn {
     uint64_t granted_bytes; /* for the body of the last request */
     uint64_t head_start_ms; /* 0: no head has begun */
     uint64_t idle_since_ms;
-    uint64_t body_start_ms;
     uint64_t body_last_ms;
-    uint64_t body_bytes;
     uint64_t write_last_ms; /* last progress of output that waits */
     uint64_t wait_start_ms;
     uint64_t linger_start_ms;

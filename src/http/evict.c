@@ -10,9 +10,6 @@
 #include "http/conn.h"
 
 #define BUCKETS 4096u /* clients that share one are counted together */
-/* Behind a proxy, a new connection's client is not known yet. It may replace a connection of a
- * client that has more than this part of all. */
-#define PROXIED_SHARE 16u
 
 /* Never 0. */
 static uint16_t bucket_of(const struct http_peer *peer)
@@ -78,7 +75,8 @@ static bool awaits_client(const struct http_conn *c)
 }
 
 /* A connection that has been idle for a while goes first. Otherwise one is taken from a client that
- * holds over twice as many as the new one's. */
+ * holds over twice as many as the new one's. Behind a proxy, the new one's client is not known yet,
+ * and is taken to hold none. */
 bool http_evict_for(struct http_server *s, int fd)
 {
     unsigned held[BUCKETS] = {0};
@@ -90,8 +88,7 @@ bool http_evict_for(struct http_server *s, int fd)
         held[is_counted(c) ? client_of(c) : 0]++;
     }
     held[0] = 0;
-    unsigned most = is_proxy(s, &peer) ? s->config.limits.connections_max / PROXIED_SHARE + 1
-                                       : 2 * held[bucket_of(&peer)] + 1;
+    unsigned most = 2 * held[is_proxy(s, &peer) ? 0 : bucket_of(&peer)] + 1;
     TAILQ_FOREACH(c, &s->conns, link)
     {
         if (!is_counted(c)) {

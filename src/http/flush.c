@@ -293,12 +293,7 @@ static void too_slow(struct http_conn *c)
 
 static void sweep_body(struct http_conn *c, const struct http_limits *limits, uint64_t now)
 {
-    uint64_t age = now - c->body_start_ms;
-    bool stalled = now - c->body_last_ms >= limits->body_stall_ms;
-    bool crawls = age >= limits->body_stall_ms &&
-                  c->body_bytes < age / 1000 * (uint64_t)limits->body_rate_min;
-
-    if (stalled || crawls) {
+    if (now - c->body_last_ms >= limits->body_stall_ms) {
         metric_add(METRIC_HTTP_TIMEOUTS, 1);
         http_conn_refuse(c, TAILQ_LAST(&c->queue, http_request_list), ERR_REQUEST_TIMEOUT,
                          "The request body arrived too slowly.");

@@ -51,7 +51,6 @@ const struct http_limits http_limits_default = {
     .idle_timeout_ms = 75000,
     .idle_evict_ms = 1000,
     .body_stall_ms = 30000,
-    .body_rate_min = 16384,
     .write_stall_ms = 60000,
     .grace_ms = 10000,
     .linger_bytes_max = 64u << 20,

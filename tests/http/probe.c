@@ -392,7 +392,6 @@ static bool set_limit(struct http_limits *l, const char *name, unsigned value)
         {"head_timeout_ms", &l->head_timeout_ms},
         {"idle_timeout_ms", &l->idle_timeout_ms},
         {"body_stall_ms", &l->body_stall_ms},
-        {"body_rate_min", &l->body_rate_min},
         {"write_stall_ms", &l->write_stall_ms},
         {"grace_ms", &l->grace_ms},
         {"linger_bytes_max", &l->linger_bytes_max},

@@ -704,22 +704,13 @@ def test_idle_connections_end(probe_binary):
 
 
 def test_stalled_body(probe_binary):
-    with Probe(probe_binary, "--body_stall_ms=400", "--body_rate_min=1000") as probe:
+    with Probe(probe_binary, "--body_stall_ms=400") as probe:
         with probe.connect() as client:
             client.send(POST + HOST + b"Content-Length: 500\r\n\r\nxxx")
             answer = client.answer()
             assert answer.status == 408
             assert answer.header("Connection") == "close"
             assert client.at_end()
-        with probe.connect() as client:  # moves, but under the rate
-            client.send(POST + HOST + b"Transfer-Encoding: chunked\r\n\r\n")
-            start = time.monotonic()
-            try:
-                while time.monotonic() - start < 5 and client.is_open(0.1):
-                    client.send(b"1\r\nx\r\n")
-            except (BrokenPipeError, ConnectionResetError):
-                pass
-            assert client.answer().status == 408
         assert probe.stats()["body_bytes"] == 0
 
 

@@ -113,6 +113,33 @@ def test_a_proxy_s_clients_are_told_apart_only_if_it_is_trusted(make_server, sta
         assert site.post("/batch", site.body(1, 100_000), {"X-Forwarded-For": "192.0.2.2"}) == expected
 
 
+def test_many_stalled_clients_behind_a_proxy_leave_room_for_others(make_server, stack):
+    site = Site(make_server(*PATIENT, "--connections-max", "100", "--trusted-proxies", OTHER), stack)
+    for client in range(20):
+        site.stall(6, f"X-Forwarded-For: 192.0.2.{client}\r\nContent-Length: {MIB}\r\n\r\n{{", OTHER)
+    wait_for(lambda: site.held_mib() >= 95)
+    statuses = [site.post("/batch", site.body(1, 10), {"X-Forwarded-For": "198.51.100.1"}) for _ in range(24)]
+    assert statuses == [200] * 24
+
+
+def test_a_slow_sender_is_not_cut_off(make_server, stack):
+    site = Site(make_server("--body-stall-ms", "1s"), stack)
+    body = json.dumps(site.body(1, 2000)).encode()
+    [slow] = site.stall(1, len(body))
+    sent = 1
+    for timeouts in (1, 2):  # each silent client measures one period, through which the slow one keeps sending
+        site.stall(1, len(body), OTHER)
+
+        def send_a_byte(timeouts=timeouts):
+            nonlocal sent
+            sent += slow.send(body[sent:sent + 1])
+            return site.server.metric("tallyman_http_timeouts_total") >= timeouts
+
+        wait_for(send_a_byte)
+    slow.sendall(body[sent:])
+    assert slow.recv(4096).startswith(b"HTTP/1.1 200")
+
+
 def test_only_the_largest_holder_loses_a_body_and_only_when_memory_is_short(make_server, stack):
     site = Site(make_server(*PATIENT, "--body-budget-bytes", "16MiB"), stack)
     body = json.dumps(site.body(1, 10)).encode().ljust(3 * MIB)
