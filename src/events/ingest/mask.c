@@ -1,10 +1,8 @@
 /* Few bodies have a token, so a quick search comes first, and only then is the JSON walked. */
 #include "events/ingest/mask.h"
 
-#include "base/hash.h"
 #include "base/text.h"
-
-#define VALUE_CHARS_MIN 16
+#include "events/ingest/secrets.h"
 
 /* How a URL's punctuation is written: plainly, as JSON escapes (Gson writes those), or
  * percent-encoded, in a URL that is itself a parameter. */
@@ -35,51 +33,122 @@ static bool is_separator(const struct spelling *s, const char *at, const char *e
     return false;
 }
 
-/* Whether the text before `equals` ends in the name of a parameter that holds a token. */
-static bool follows_token_name(const struct spelling *s, const char *text, const char *equals)
-{
-    static const char *const endings[] = {"token", "token_hash", "secret", "password", "signature",
-                                          "sig",   "key",        "code",   "jwt"};
-    const char *name = equals;
-    bool listed = false;
+/* ---- parameters ---- */
 
-    while (name > text && ascii_alnum_or(name[-1], "_.-")) {
+static bool is_encoded_punctuation(const char *at, const char *end)
+{
+    return begins_with(at, end, SLICE("%3d")) || is_separator(&spellings[2], at, end);
+}
+
+/* The name of the parameter that ends at `equals`, or an empty slice if none does. Forms have names
+ * such as user[password], which browsers percent-encode. */
+static struct slice name_before(const struct spelling *s, const char *text, const char *equals)
+{
+    const char *name = equals;
+
+    while (name > text && (ascii_alnum_or(name[-1], "_.-[]") ||
+                           (name[-1] == '%' && !is_encoded_punctuation(name - 1, equals)))) {
         name--;
     }
     if (name == text ||
         (memchr("?&#;", name[-1], 4) == NULL && !begins_with(name - 1, equals, SLICE("\\u0026")) &&
          !is_separator(s, name - 1, equals))) {
-        return false;
+        return SLICE("");
     }
-    for (size_t i = 0; !listed && i < sizeof endings / sizeof *endings; i++) {
-        listed = ends_with(slice_of(name, (size_t)(equals - name)), endings[i]);
-    }
-    return listed;
+    size_t separator_rest = name[-1] == '%' ? 2 : name[-1] == '\\' ? 5 : 0;
+    return slice_from(slice_of(name, (size_t)(equals - name)), separator_rest);
 }
 
-/* Moves *at past a value. True if it is long, and has a digit or both cases outside its escapes. */
-static bool pass_value(const struct spelling *s, char **at, const char *end)
+/* The bytes of the value's next character, or 0 at its end. Only a `whole` value goes on after a
+ * character that tokens do not have. */
+static size_t value_step(const struct spelling *s, const char *at, const char *end, bool whole)
 {
-    bool digit = false, lower = false, upper = false;
-    size_t chars = 0;
-    char *p = *at;
-
-    for (; p < end && !is_separator(s, p, end); chars++) {
-        if (*p == '%' && end - p >= 3 && hex_digit(p[1]) >= 0 && hex_digit(p[2]) >= 0) {
-            p += 3;
-        } else if (begins_with(p, end, SLICE("\\/"))) {
-            p += 2;
-        } else if (ascii_alnum_or(*p, "._~%+/-")) {
-            digit |= *p >= '0' && *p <= '9';
-            lower |= *p >= 'a' && *p <= 'z';
-            upper |= *p >= 'A' && *p <= 'Z';
-            p++;
-        } else {
-            break;
-        }
+    if (at == end || is_separator(s, at, end) || begins_with(at, end, SLICE("\\u0026"))) {
+        return 0;
     }
-    *at = p;
-    return chars >= VALUE_CHARS_MIN && (digit || (lower && upper));
+    if (begins_with(at, end, SLICE("\\/"))) {
+        return 2;
+    }
+    if (!whole) {
+        return ascii_alnum_or(*at, "._~%+/-");
+    }
+    if (begins_with(at, end, SLICE("\\u")) && end - at >= 6 && memchr(at, '"', 6) == NULL) {
+        return 6;
+    }
+    return (unsigned char)*at > ' ' && memchr("&#\"<>\\", *at, 6) == NULL;
+}
+
+static bool find_parameters(const struct spelling *s, char *text, const char *end, bool overwrite)
+{
+    bool found = false;
+
+    for (char *at = text; (at = memchr(at, s->equals.ptr[0], (size_t)(end - at))) != NULL;) {
+        enum secret_kind kind = begins_with(at, end, s->equals)
+                                    ? secret_kind_of(name_before(s, text, at))
+                                    : SECRET_NONE;
+
+        if (kind == SECRET_NONE) {
+            at++;
+            continue;
+        }
+        char *start = at += s->equals.len;
+        for (size_t step; (step = value_step(s, at, end, secret_has_any_characters(kind))) > 0;) {
+            at += step;
+        }
+        bool is_secret = secret_is_value(kind, slice_of(start, (size_t)(at - start)));
+        if (is_secret && overwrite) {
+            memset(start, '*', (size_t)(at - start));
+        }
+        found |= is_secret;
+    }
+    return found;
+}
+
+/* ---- JSON Web Tokens ---- */
+
+static char *pass_base64(char *at, const char *end)
+{
+    while (at < end && ascii_alnum_or(*at, "_-")) {
+        at++;
+    }
+    return at;
+}
+
+static bool starts_url_part(struct slice before)
+{
+    static const char *const marks[] = {"/", "=", "#", "?", "%2f", "%3d", "%23", "\\u003d"};
+    bool found = false;
+
+    for (size_t i = 0; !found && i < sizeof marks / sizeof *marks; i++) {
+        found = ends_with(before, marks[i]);
+    }
+    return found;
+}
+
+/* The header and the claims are JSON objects in base64, so both begin with eyJ. */
+static bool find_jwts(char *text, const char *end, bool overwrite)
+{
+    bool found = false;
+
+    for (char *at = text; (at = memchr(at, 'J', (size_t)(end - at))) != NULL;) {
+        if (at - text < 2 || at[-2] != 'e' || at[-1] != 'y' ||
+            !starts_url_part(slice_of(text, (size_t)(at - 2 - text)))) {
+            at++;
+            continue;
+        }
+        char *start = at - 2;
+        at = pass_base64(at, end);
+        if (!slice_starts(slice_of(at, (size_t)(end - at)), SLICE(".eyJ"))) {
+            continue;
+        }
+        at = pass_base64(at + 1, end);
+        at = at < end && *at == '.' ? pass_base64(at + 1, end) : at;
+        if (overwrite) {
+            memset(start, '*', (size_t)(at - start));
+        }
+        found = true;
+    }
+    return found;
 }
 
 /* True if the text has a token. */
@@ -88,34 +157,31 @@ static bool find_tokens(char *text, const char *end, bool overwrite)
     bool found = false;
 
     for (size_t i = 0; i < sizeof spellings / sizeof *spellings; i++) {
-        const struct spelling *s = &spellings[i];
-
-        for (char *at = text; (at = memchr(at, s->equals.ptr[0], (size_t)(end - at))) != NULL;) {
-            if (!begins_with(at, end, s->equals) || !follows_token_name(s, text, at)) {
-                at++;
-                continue;
-            }
-            char *value = at += s->equals.len;
-            bool is_token = pass_value(s, &at, end);
-
-            if (is_token && overwrite) {
-                memset(value, '*', (size_t)(at - value));
-            }
-            found |= is_token;
-        }
+        found |= find_parameters(&spellings[i], text, end, overwrite);
     }
-    return found;
+    return find_jwts(text, end, overwrite) || found;
 }
 
 /* ---- IDs and names ---- */
 
-/* `quote` opens a string. Returns its closing quote, or `end` if it has none. */
-static char *string_end(char *quote, char *end)
+/* Exports hold objects as JSON text, which is `nested` in a string. There a character may be an
+ * escape, and its last byte says what it is. */
+static size_t character_bytes(const char *at, const char *end, bool nested)
 {
-    char *at = quote + 1;
+    return nested && *at == '\\' && end - at > 1 ? 2 : 1;
+}
 
-    while (at < end && *at != '"') {
-        at += *at == '\\' && end - at > 1 ? 2 : 1;
+/* `at` is in a string. Returns its closing quote, or `end` if it has none. */
+static char *string_end(char *at, char *end, bool nested)
+{
+    for (bool is_escaped = false; at < end;) {
+        size_t bytes = character_bytes(at, end, nested);
+
+        if (!is_escaped && at[bytes - 1] == '"') {
+            break;
+        }
+        is_escaped = !is_escaped && at[bytes - 1] == '\\';
+        at += bytes;
     }
     return at;
 }
@@ -125,9 +191,10 @@ static bool names_ids(struct slice name)
 {
     bool camel = name.len > 2 && ends_with(name, "id") && name.ptr[name.len - 2] == 'I';
 
-    return camel || ends_with(name, "_id") || slice_eq(name, SLICE("id")) ||
-           slice_eq(name, SLICE("uuid")) || slice_eq(name, SLICE("alias")) ||
-           slice_eq(name, SLICE("$group_key")) || slice_eq(name, SLICE("$groups"));
+    return camel || ends_with(name, "_id") || slice_eq(name, SLICE("distinct_ids")) ||
+           slice_eq(name, SLICE("id")) || slice_eq(name, SLICE("uuid")) ||
+           slice_eq(name, SLICE("alias")) || slice_eq(name, SLICE("$group_key")) ||
+           slice_eq(name, SLICE("$groups"));
 }
 
 /* A Segment page or screen call has its name in `name`. */
@@ -137,18 +204,24 @@ static bool names_event(struct slice name)
 }
 
 /* Members' names are masked too, because those of a heatmap are URLs. */
-static void mask_strings(char *at, char *end)
+static void mask_strings(char *at, char *end, bool nested)
 {
     struct slice last = {0}, member = {0}; /* the latest string; the name of the coming value */
     size_t depth = 0;                      /* within an object or array of IDs */
 
-    for (; at < end; at += at < end) {
-        if (*at == '"') {
-            char *start = at + 1;
+    for (; at < end; at += at < end ? character_bytes(at, end, nested) : 0) {
+        size_t bytes = character_bytes(at, end, nested);
 
-            at = string_end(at, end);
+        if (at[bytes - 1] == '"') {
+            char *start = at + bytes;
+
+            at = string_end(start, end, nested);
             last = slice_of(start, (size_t)(at - start));
-            if (depth == 0 && !names_ids(member) && !names_event(member)) {
+            bool is_masked = depth == 0 && !names_ids(member) && !names_event(member);
+            if (is_masked && !nested && slice_starts(last, SLICE("{\\\"")) &&
+                ends_with(last, "}")) {
+                mask_strings(start, at, true);
+            } else if (is_masked) {
                 (void)find_tokens(start, at, true);
             }
         } else if (*at == '{' || *at == '[') {
@@ -162,9 +235,14 @@ static void mask_strings(char *at, char *end)
     }
 }
 
+bool mask_may_change(struct slice text)
+{
+    return text.len > 0 && find_tokens((char *)(uintptr_t)text.ptr, text.ptr + text.len, false);
+}
+
 void mask_tokens(char *text, size_t len)
 {
-    if (len > 0 && find_tokens(text, text + len, false)) {
-        mask_strings(text, text + len);
+    if (mask_may_change(slice_of(text, len))) {
+        mask_strings(text, text + len, false);
     }
 }

@@ -1,0 +1,188 @@
+/* A masked value is lost for good, so the less a name proves, the more random its value must look. */
+#include "events/ingest/secrets.h"
+
+#include "base/hash.h"
+#include "base/text.h"
+
+static constexpr size_t TOKEN_CHARS_MIN = 8;
+static constexpr size_t RANDOM_CHARS_MIN = 16;
+/* The longest runs in words. */
+static constexpr size_t CONSONANTS_MAX = 4;
+static constexpr size_t DIGITS_MAX = 8;
+static constexpr size_t ACRONYM_MAX = 4;
+
+/* ---- names ---- */
+
+/* Removes `ending`, in any letter case, if the text has it. */
+static bool cut_ending(struct slice *text, const char *ending)
+{
+    size_t n = strlen(ending);
+    bool found =
+        text->len >= n && slice_eq_fold(slice_from(*text, text->len - n), slice_of(ending, n));
+
+    text->len -= found ? n : 0;
+    return found;
+}
+
+/* `endings` ends with a null pointer. */
+static bool cut_any_ending(struct slice *text, const char *const *endings)
+{
+    while (*endings != nullptr && !cut_ending(text, *endings)) {
+        endings++;
+    }
+    return *endings != nullptr;
+}
+
+#define WORDS(...) ((const char *const[]){__VA_ARGS__, nullptr})
+
+static bool mentions_password(struct slice name)
+{
+    for (; name.len >= strlen("pwd"); name.len--) {
+        int last = ascii_lower(name.ptr[name.len - 1]);
+
+        if ((last == 'w' && cut_ending(&name, "passw")) ||
+            (last == 'd' && cut_ending(&name, "pwd"))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* As in new_password2 or user[password][confirm]. */
+static bool names_password_field(struct slice name)
+{
+    while (cut_any_ending(&name, WORDS("confirmation", "confirm", "repeat", "again", "verify",
+                                       "new", "old", "current", "%5b", "%5d", "%255b", "%255d", "[",
+                                       "]", "_", "-", ".", "1", "2"))) {
+    }
+    return cut_any_ending(&name, WORDS("password", "passwort", "passwd", "pwd"));
+}
+
+enum secret_kind secret_kind_of(struct slice name)
+{
+    if (name.len < strlen("key")) {
+        return SECRET_NONE;
+    }
+    (void)cut_any_ending(&name, WORDS("]", "%5d", "%255d"));
+    if (slice_eq_fold(name, SLICE("token"))) {
+        return SECRET_TOKEN_OR_WORD;
+    }
+    if (cut_any_ending(&name, WORDS("token", "token_hash", "secret", "jwt"))) {
+        return SECRET_TOKEN;
+    }
+    if (mentions_password(name)) {
+        return names_password_field(name) ? SECRET_PASSWORD : SECRET_ABOUT_PASSWORD;
+    }
+    if (cut_any_ending(&name, WORDS("signature", "sig"))) {
+        return SECRET_SIGNATURE;
+    }
+    return cut_any_ending(&name, WORDS("key", "code")) ? SECRET_CODE : SECRET_NONE;
+}
+
+bool secret_has_any_characters(enum secret_kind kind)
+{
+    return kind != SECRET_SIGNATURE && kind != SECRET_CODE;
+}
+
+/* ---- values ---- */
+
+enum character : unsigned char { SMALL, CAPITAL, DIGIT, SEPARATOR, OTHER, CHARACTER_KINDS };
+
+/* A value, split into words and numbers at separators and where a capital follows a small letter. */
+struct shape {
+    size_t length, count[CHARACTER_KINDS];
+    size_t words, numbers, vowels, rare_letters;
+    bool is_hexadecimal;
+    bool has_odd_run; /* of consonants, of digits, or of capitals inside a name in camel case */
+};
+
+/* Removes the first character. An escape counts as one. */
+static enum character take_character(struct slice *text)
+{
+    char c = text->ptr[0];
+    bool is_escape =
+        c == '%' && text->len >= 3 && hex_digit(text->ptr[1]) >= 0 && hex_digit(text->ptr[2]) >= 0;
+    bool is_space = slice_starts(*text, SLICE("%20"));
+
+    *text = slice_from(*text, is_escape ? 3 : c == '\\' && text->len > 1 ? 2 : 1);
+    return c >= 'a' && c <= 'z'                    ? SMALL
+           : c >= 'A' && c <= 'Z'                  ? CAPITAL
+           : c >= '0' && c <= '9'                  ? DIGIT
+           : is_space || ascii_alnum_or(c, "_-.+") ? SEPARATOR
+                                                   : OTHER;
+}
+
+static struct shape shape_of(struct slice value)
+{
+    struct shape s = {.is_hexadecimal = true};
+    enum character previous = SEPARATOR, before_run = SEPARATOR;
+    size_t run = 0, consonants = 0;
+
+    for (; value.len > 0; s.length++) {
+        int lower = ascii_lower(value.ptr[0]);
+        enum character kind = take_character(&value);
+        bool is_letter = kind <= CAPITAL,
+             is_vowel = is_letter && strchr("aeiouy", lower) != nullptr;
+        bool starts_word =
+            is_letter && (previous > CAPITAL || (previous == SMALL && kind == CAPITAL) ||
+                          (previous == CAPITAL && kind == SMALL && run > 1));
+
+        before_run = kind == previous ? before_run : previous;
+        run = kind == previous ? run + 1 : 1;
+        consonants = !is_letter || is_vowel ? 0 : starts_word ? 1 : consonants + 1;
+        s.count[kind]++;
+        s.words += starts_word;
+        s.numbers += kind == DIGIT && run == 1;
+        s.vowels += is_vowel;
+        s.rare_letters += is_letter && strchr("jqxz", lower) != nullptr;
+        s.is_hexadecimal &= !is_letter || lower <= 'f';
+        s.has_odd_run |= consonants > CONSONANTS_MAX || (kind == DIGIT && run > DIGITS_MAX) ||
+                         (kind == CAPITAL && before_run == SMALL && run > ACRONYM_MAX);
+        previous = kind;
+    }
+    return s;
+}
+
+/* Words have 3.5 letters on average or more, and a fifth of the letters are vowels. Random
+ * text has more numbers, and more of the letters that languages seldom use. */
+static bool is_words(const struct shape *s)
+{
+    size_t letters = s->count[SMALL] + s->count[CAPITAL];
+
+    return !s->is_hexadecimal && !s->has_odd_run && s->count[OTHER] == 0 &&
+           s->numbers <= (s->count[SEPARATOR] > 0 ? 2 : 1) && s->rare_letters <= 1 + letters / 20 &&
+           2 * letters >= 7 * s->words && 5 * s->vowels >= letters;
+}
+
+/* Says something about a password, as in show_password=1 or WordPress's password=changed. */
+static bool is_flag(struct slice value)
+{
+    return cut_any_ending(&value, WORDS("true", "false", "yes", "no", "on", "off", "0", "1",
+                                        "changed", "reset", "updated")) &&
+           value.len == 0;
+}
+
+bool secret_is_value(enum secret_kind kind, struct slice value)
+{
+    const struct shape s = shape_of(value);
+    bool looks_random = s.length >= RANDOM_CHARS_MIN &&
+                        (s.count[DIGIT] > 0 || (s.count[SMALL] > 0 && s.count[CAPITAL] > 0));
+
+    switch (kind) {
+    case SECRET_PASSWORD:
+        return s.length > 0 && !is_flag(value);
+    case SECRET_ABOUT_PASSWORD:
+        return s.count[SMALL] + s.count[SEPARATOR] < s.length && !is_flag(value);
+    case SECRET_TOKEN:
+        return s.length >= TOKEN_CHARS_MIN;
+    case SECRET_TOKEN_OR_WORD:
+        return looks_random || (s.length >= TOKEN_CHARS_MIN && (s.numbers > 0 || !is_words(&s)));
+    case SECRET_SIGNATURE:
+        return looks_random;
+    case SECRET_CODE:
+        return looks_random && s.count[CAPITAL] + s.count[DIGIT] < s.length && !is_words(&s);
+    case SECRET_NONE:
+        break;
+    }
+    return false;
+}
