@@ -79,6 +79,26 @@ bool import_cell_put(struct buf *out, struct slice cell, char delimiter)
     return ambiguous;
 }
 
+char import_cell_decimal_mark(struct slice cell)
+{
+    struct slice digits = slice_from(cell, cell.ptr[0] == '-');
+    size_t end = digits.len; /* of the whole part, with its mark */
+
+    while (end > 0 && digits.ptr[end - 1] >= '0' && digits.ptr[end - 1] <= '9') {
+        end--;
+    }
+    char mark = end > 0 && end < digits.len ? digits.ptr[end - 1] : '\0';
+    if (mark != '.' && mark != ',') {
+        return '\0';
+    }
+    char other = mark == '.' ? ',' : '.';
+    if (has_thousands(digits, mark)) {
+        return is_number(digits, true) ? '\0' : other;
+    }
+    return is_number(digits, true) || has_thousands(slice_of(digits.ptr, end - 1), other) ? mark
+                                                                                          : '\0';
+}
+
 struct slice import_cell_shortest(struct slice value)
 {
     if (value.len > 0 && memchr(value.ptr, '.', value.len) != NULL &&

@@ -7,6 +7,8 @@
 /* Appends a cell that is not empty as one line of JSON. Unless the file's delimiter is a comma, 9,5
  * is a number. Returns true if the cell looks like a number that could be read in two ways. */
 bool import_cell_put(struct buf *out, struct slice cell, char delimiter);
+/* '.' or ',' if the cell is a number that shows its decimal mark, as 0.25 and 1.234,50 do; else 0. */
+char import_cell_decimal_mark(struct slice cell);
 /* As strspn. */
 size_t import_cell_span(struct slice cell, const char *characters);
 /* A JSON value without the zeros that end a fraction, which spreadsheets drop. */

@@ -72,8 +72,9 @@ void import_line_clear(struct import_line *line)
     line->processed_us = 0;
     line->lacks_id = false;
     line->counts_copies = false;
+    line->is_plain_csv = false;
     line->has_own_id = false;
-    line->guess = NULL;
+    line->has_guess = false;
     line->deleted = false;
 }
 

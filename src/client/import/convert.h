@@ -35,8 +35,9 @@ struct import_line {
     int64_t processed_us; /* when the service received the event, or 0 */
     bool lacks_id;        /* the UUID is a hash of the record's values */
     bool counts_copies;   /* with lacks_id: the service counts equal records as separate events */
+    bool is_plain_csv;    /* no known service wrote it, so its URLs are not masked */
     bool has_own_id;      /* the UUID is from a table that no known service wrote */
-    const char *guess;    /* says which value could be read in two ways, or is NULL */
+    bool has_guess;       /* a number could be read in two ways (table.h) */
     bool deleted;         /* the service marks the record as deleted, so `text` is empty */
 };
 /* Empties it for the next record. */

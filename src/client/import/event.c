@@ -9,6 +9,7 @@
 #include "client/import/preview.h"
 #include "events/ingest/identity.h"
 #include "events/ingest/internal.h"
+#include "events/ingest/mask.h"
 #include "events/ingest/times.h"
 #include "json/tolerant.h"
 
@@ -227,14 +228,15 @@ static void put_event(struct import_line *line, const struct import_event *event
     jw_end_object(b);
 }
 
-const char *import_event_rewrite(const struct import_options *o, struct import_line *line,
-                                 struct import_event *event)
+/* If the text is about to be masked, it gets the UUID that the server would derive from it now. */
+static const char *apply_options(const struct import_options *o, struct import_line *line,
+                                 struct import_event *event, bool masks)
 {
     struct uuid uuid = {0};
     struct slice text = capture_trim(event->text);
 
     if (!event->found ||
-        (o->id == NULL && o->attempt == NULL && event->copy == 0 &&
+        (o->id == NULL && o->attempt == NULL && event->copy == 0 && !masks &&
          event->time_us == event->written_us) ||
         (line->text.len == 0 && json_event_check(text, &text, NULL) != 0)) {
         return NULL;
@@ -251,7 +253,7 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
     } else if (o->attempt != NULL) {
         has_memory = import_preview_uuid(o->project, o->source, text, &uuid);
     } else if (!event->has_uuid) {
-        /* Without that UUID, the server would hash the new time instead of the one as written. */
+        /* Without that UUID, the server would hash the new text instead of the one as written. */
         has_memory = import_preview_uuid(o->project, NULL, text, &uuid);
     }
     if (!has_memory) {
@@ -267,4 +269,28 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
     }
     event->text = buf_slice(&line->rewritten);
     return NULL;
+}
+
+const char *import_event_rewrite(const struct import_options *o, struct import_line *line,
+                                 struct import_event *event)
+{
+    bool masks = !line->is_plain_csv && !event->is_own_export && mask_may_change(event->text);
+    const char *invalid = apply_options(o, line, event, masks);
+
+    if (invalid != NULL || !masks) {
+        return invalid;
+    }
+    if (line->rewritten.len == 0) { /* such as a row of persons */
+        buf_put_slice(&line->rewritten, event->text);
+    }
+    mask_tokens(line->rewritten.ptr, line->rewritten.len);
+    event->text = buf_slice(&line->rewritten);
+    return NULL;
+}
+
+bool import_event_is_valid(const struct import_options *o, const struct import_event *event)
+{
+    struct uuid uuid;
+
+    return !import_preview_uuid(o->project, o->source, event->text, &uuid) || !uuid_is_zero(&uuid);
 }

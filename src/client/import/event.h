@@ -1,5 +1,6 @@
 /* Applies the command's options to a line for the import endpoint, whatever its format was.
- * A line that no option changes is sent byte for byte, because its UUID may be its hash. */
+ * It also masks the secrets in other services' URLs, after the event's UUID is known.
+ * A line that none of this changes is sent byte for byte, because its UUID may be its hash. */
 #ifndef CLIENT_IMPORT_EVENT_H
 #define CLIENT_IMPORT_EVENT_H
 
@@ -44,9 +45,11 @@ static inline bool import_options_shift(const struct import_options *o)
  * These two return NULL, or why the line is invalid. */
 const char *import_event_read(const struct import_options *o, struct slice record,
                               struct import_line *line, struct import_event *out);
-/* Applies --timezone, --id, --attempt and event->copy to event->text, which may then be in
+/* Applies --timezone, --id, --attempt, event->copy and the masks to event->text, which may then be in
  * line->rewritten. */
 const char *import_event_rewrite(const struct import_options *o, struct import_line *line,
                                  struct import_event *event);
+/* After that. The server rejects an invalid row, so nothing about it is guessed. */
+bool import_event_is_valid(const struct import_options *o, const struct import_event *event);
 
 #endif

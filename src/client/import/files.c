@@ -135,6 +135,9 @@ static const char *add_line(struct file *f, struct slice record, struct err *e)
     if (event.found && run->inspects) {
         import_warnings_add(run->warnings, f->name, f->line, &f->converted, &event);
         import_effects_add(run->effects, f->name, f->line, &event);
+        if (f->converted.has_guess && import_event_is_valid(run->options, &event)) {
+            import_table_count_guesses(f->table, f->line);
+        }
     }
     if (run->is_check) {
         return NULL;
@@ -356,6 +359,17 @@ static void report_skipped(struct file *f)
     }
 }
 
+/* Any later cell of its column may settle a number, so this waits for the end of the file. */
+static void report_guess(struct file *f)
+{
+    uint64_t line = 0;
+    const char *guess = f->csv != nullptr ? import_table_open_guess(f->table, &line) : nullptr;
+
+    if (guess != nullptr) {
+        import_messages_doubt(&f->run->totals->messages, f->name, line, "%s", guess);
+    }
+}
+
 /* `r` and `e` are the result of reading it. */
 static void end_file(struct file *f, int r, struct err *e)
 {
@@ -378,6 +392,7 @@ static void end_file(struct file *f, int r, struct err *e)
     } else if (!run->is_check) {
         report_skipped(f);
     }
+    report_guess(f);
     import_warnings_end_file(run->warnings);
     run->files++;
     run->manifests += f->split.format == IMPORT_MANIFEST;

@@ -85,6 +85,17 @@ def test_a_guess_stores_nothing_until_it_is_confirmed(client, load_file, workdir
     assert totals[0] == rows and cause in messages
 
 
+@pytest.mark.parametrize("cells, settled", [
+    (["0.25", "1.234"], True), (["1.234", "12", "-1234.567"], True), (["1.234", "1,234.50"], True),
+    (["1.234", "2.500", "7"], False), (["1.234", "9,5"], False), (["0.25", "1.234", "1.234,50"], False),
+    (["1.234", "v1.5", "1.2.3"], False)])
+def test_one_clear_cell_settles_the_decimal_mark_of_its_column(client, workdir, cells, settled):
+    (workdir / "rows").write_text("event\tdistinct_id\ttimestamp\tother\tweight\n" + "".join(
+        f"e\tu{n}\t{AT}\t0.5\t{cell}\n" for n, cell in enumerate(cells)))
+    messages = run(client.server, client, workdir / "rows", check=0 if settled else 2)[1]
+    assert (f"rows:{cells.index('1.234') + 2}: 1.234 is ambiguous" in messages) != settled
+
+
 def test_all_causes_are_named_at_once_and_options_settle_them(load_file):
     text = "n," + HEADER + "".join(f"{n},item,ann,{LOCAL},7,{n}\n" for n in range(2))
     messages = load_file(text, "--id", "order_id", check=2)[1]
