@@ -7,6 +7,7 @@
 #include "cli/check.h"
 #include "cli/verbs.h"
 #include "history/proofs/log_file.h"
+#include "os/os.h"
 #include "os/text_file.h"
 #include "term/args.h"
 #include "term/output.h"
@@ -17,7 +18,7 @@
 
 struct request {
     const char *key, *since, *period_since, *period_until;
-    bool require_payload;
+    bool require_payload, allow_absent;
 };
 
 int check_failure(const char *verb, int code, const struct err *e)
@@ -104,6 +105,38 @@ static void print_receipt(struct slice receipt)
     api_print(receipt, "issuer      {issuer}\n");
 }
 
+/* Says why each absent payload that the report has counted is absent. */
+static void print_absent(const struct log_proof *p, const struct log_period *period)
+{
+    const struct log_absent *absent = &p->period.absent;
+    uint64_t count = period != nullptr ? period->absent_payloads : p->period.absent_payloads;
+    uint64_t excused = count - absent->erased - absent->unaccounted;
+
+    if (absent->erased > 0) {
+        output_printf("erased      %" PRIu64 " of the absent payloads, as the export proves\n",
+                      absent->erased);
+    }
+    if (p->period.later_size != 0) {
+        output_printf("erasures    proved under a later, consistent checkpoint of %" PRIu64
+                      " events\n",
+                      p->period.later_size);
+    }
+    if (excused > 0) {
+        output_printf("not needed  %" PRIu64 " of the absent payloads: %s\n", excused,
+                      period != nullptr ? "nulls" : "nulls, or the ends, taken for neighbours");
+    }
+    if (absent->unaccounted > 0) {
+        struct buf sources = {};
+
+        log_absent_put_sources(absent, &sources);
+        buf_put_char(&sources, '\0');
+        output_printf("not shown   whether %" PRIu64 " of the absent payloads were erased or "
+                      "withheld; their sources are %s\n",
+                      absent->unaccounted, sources.failed ? "unknown" : sources.ptr);
+        buf_free(&sources);
+    }
+}
+
 static void print_export(const struct log_proof *p, const struct log_period *period)
 {
     const struct log_event *first = &p->period.first, *last = &p->period.last;
@@ -126,7 +159,7 @@ static void print_export(const struct log_proof *p, const struct log_period *per
 }
 
 static void print_result(const struct log_proof *p, const struct log_period *period,
-                         const struct log_proof *old)
+                         const struct log_proof *old, const char *key_name)
 {
     struct slice subject = buf_slice(&p->subject);
     char root[BASE64_LEN(SHA256_LEN)];
@@ -160,8 +193,30 @@ static void print_result(const struct log_proof *p, const struct log_period *per
                       "--period-since and --period-until check that\n");
     }
     if (p->kind == PROOF_EXPORT) {
-        output_printf("not shown   whether an absent payload was erased or withheld\n");
+        print_absent(p, period);
     }
+    if (strcmp(p->origin, key_name) != 0) {
+        output_printf("not shown   whether events were lost: the origin says that the server was "
+                      "restored, lost events or is in a cluster; only --since with an earlier "
+                      "checkpoint shows that\n");
+    }
+}
+
+static int check_absent(const char *path, const struct log_proof *p, struct err *e)
+{
+    const struct log_absent *absent = &p->period.absent;
+    char id[UUID_TEXT_LEN + 1];
+
+    if (absent->unaccounted == 0) {
+        return 0;
+    }
+    log_absent_first_unaccounted(absent, id);
+    return err_set(e, ERR_CORRUPT,
+                   "%.80s: no erasure in the export accounts for %" PRIu64
+                   " absent %s, the first in event %s; ask for a new export, or pass "
+                   "--allow-absent for one source's export or one made before 0.12.0",
+                   path, absent->unaccounted, absent->unaccounted == 1 ? "payload" : "payloads",
+                   id);
 }
 
 static int check_payloads(const char *path, const struct log_proof *p,
@@ -227,12 +282,14 @@ static int run(const char *path, const struct request *q)
     r = r != 0 ? r : log_file_load(path, &v, period, &p, &e);
     if (r == 0 && period != NULL) {
         r = p.kind == PROOF_EXPORT
-                ? log_period_check(period, &p, &e)
+                ? log_period_check(period, &p, os_clock_real_ms(), &e)
                 : err_set(&e, ERR_CORRUPT, "%.120s: it is not an export, so it shows no period",
                           path);
     }
     if (r == 0 && q->require_payload) {
         r = check_payloads(path, &p, period, &e);
+    } else if (r == 0 && !q->allow_absent) {
+        r = check_absent(path, &p, &e);
     }
     if (r == 0 && q->since != NULL) {
         r = log_file_load(q->since, &v, NULL, &old, &e);
@@ -243,7 +300,7 @@ static int run(const char *path, const struct request *q)
                     p.position);
     }
     if (r == 0) {
-        print_result(&p, period, q->since != NULL ? &old : NULL);
+        print_result(&p, period, q->since != NULL ? &old : NULL, v.name);
     }
     log_proof_free(&p);
     log_proof_free(&old);
@@ -261,7 +318,9 @@ int verb_check(int argc, char **argv)
                     "also verify that an export has every event stored from this time on"),
         OPTION_TEXT("period-until", &q.period_until, "TIME", "and before this time"),
         OPTION_SWITCH("require-payload", &q.require_payload,
-                      "exit with 3 unless FILE proves events with all their payloads"),
+                      "exit with 3 unless FILE proves events with all their payloads, none erased"),
+        OPTION_SWITCH("allow-absent", &q.allow_absent,
+                      "accept an export's absent payloads even if it proves no erasure of them"),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -281,6 +340,10 @@ int verb_check(int argc, char **argv)
     }
     if (q.key == NULL) {
         output_error(VERB, "needs --vkey KEY; `tallyman head --vkey` prints it");
+        return EXIT_USAGE;
+    }
+    if (q.require_payload && q.allow_absent) {
+        output_error(VERB, "--allow-absent cannot be combined with --require-payload");
         return EXIT_USAGE;
     }
     return output_close(VERB, run(args.operand[0], &q));

@@ -107,9 +107,12 @@ static bool take_line(struct replay *p, struct slice line)
     if (!wanted) {
         return true;
     }
-    if (p->held != NULL) {
-        buf_put_slice(p->held, line);
-        return p->held->failed ? stop(p, "out of memory for an event") : false;
+    if (p->divert != nullptr) {
+        p->diverted_enough = !p->divert(p->divert_ctx, line);
+        return !p->diverted_enough;
+    }
+    if (p->proof && replay_note_erasure(p, line, &p->failure) != 0) {
+        return false;
     }
     output_put(line);
     output_put(SLICE("\n"));
@@ -186,7 +189,7 @@ static void print_broken(const struct replay *p, const char *why)
     }
 }
 
-enum page { PAGE_DONE, PAGE_HELD, PAGE_LIMIT_REFUSED, PAGE_BROKE_OFF, PAGE_FAILED };
+enum page { PAGE_DONE, PAGE_ENOUGH, PAGE_LIMIT_REFUSED, PAGE_BROKE_OFF, PAGE_FAILED };
 
 /* Only time without a new event counts against --retry, so a slow reader of the output uses none.
  * client_do has retried what failed before the body began. */
@@ -236,8 +239,8 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
     if (p->answer.cursor_unknown) {
         output_error(VERB, CLIENT_CURSOR_UNKNOWN, after);
     }
-    if (p->held != NULL && p->held->len > 0) {
-        out = PAGE_HELD;
+    if (p->diverted_enough) {
+        out = PAGE_ENOUGH;
     } else if (r != 0) {
         if (p->failure.code != 0) {
             print_broken(p, p->failure.text);
@@ -304,7 +307,7 @@ int replay_all(struct replay *p)
     uint64_t page_max = PAGE_EVENTS;
 
     p->end = (struct id){0};
-    p->resumed = false;
+    p->resumed = p->diverted_enough = false;
     while (!p->has_limit || p->printed < p->limit) {
         uint64_t left = p->has_limit ? p->limit - p->printed : UINT64_MAX;
         enum page got = get_page(p, after.text, left < page_max ? left : page_max);
@@ -312,7 +315,7 @@ int replay_all(struct replay *p)
             page_max = 0; /* a server with a lower maximum: its default is always allowed */
             got = get_page(p, after.text, 0);
         }
-        if (got == PAGE_HELD) {
+        if (got == PAGE_ENOUGH) {
             return EXIT_DONE;
         }
         if (got == PAGE_FAILED || !output_flush()) {
@@ -409,6 +412,7 @@ static int run(struct replay *p)
     int code = p->proof ? replay_export(p) : replay_all(p);
     progress_end();
     buf_free(&p->partial);
+    log_absent_free(&p->absent);
     client_close(p->client);
     return output_close(VERB, code);
 }

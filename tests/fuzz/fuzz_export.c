@@ -97,7 +97,9 @@ static uint64_t verified_events(struct slice input, size_t piece_bytes)
     uint64_t events = r == 0 && p.kind == PROOF_EXPORT ? p.period.events : 0;
     ensure(events == 0 || (p.position + events <= p.size && p.period.absent_payloads <= events));
     ensure(events == 0 || (period.events <= events &&
-                           (log_period_check(&period, &p, &e) != 0 || period.events < events)));
+                           (log_period_check(&period, &p, TIMEFMT_MS_END - 1, &e) != 0 ||
+                            period.events < events)));
+    ensure(p.period.absent.erased + p.period.absent.unaccounted <= p.period.absent_payloads);
     log_proof_free(&p);
     text_file_close(file);
     return events;
@@ -112,7 +114,7 @@ static int subtree(void *ctx, unsigned level, uint64_t index, struct merkle_hash
     return 0;
 }
 
-static void put_proof(struct buf *out, enum log_export_end end, uint64_t index, uint64_t size)
+static void put_proof(struct buf *out, enum log_export_proof end, uint64_t index, uint64_t size)
 {
     const struct merkle_source source = {.get = subtree};
     struct log_proof p = {.kind = PROOF_INCLUSION, .size = size, .position = index};
@@ -123,7 +125,7 @@ static void put_proof(struct buf *out, enum log_export_end end, uint64_t index, 
     int r = merkle_root(&source, size, &p.root, NULL);
     r = r != 0 ? r : merkle_prove_inclusion(&source, index, size, &p.path, NULL);
     log_proof_put(&text, &p, key);
-    r = r != 0 ? r : log_proof_peek_inclusion(buf_slice(&text), &peeked, NULL);
+    r = r != 0 ? r : log_proof_peek(buf_slice(&text), PROOF_INCLUSION, &peeked, NULL);
     ensure(r == 0 && peeked.position == index && log_proof_same_checkpoint(&p, &peeked));
     log_export_put_proof(out, end, buf_slice(&text));
     buf_free(&text);
@@ -170,8 +172,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     uint64_t whole = verified_events(slice_of(data, size), SIZE_MAX);
     uint64_t in_pieces = verified_events(slice_of(data, size), 1 + size % 97);
     ensure(whole == in_pieces);
-    int r = log_proof_peek_inclusion(slice_of(data, size), &peeked, NULL);
+    int r = log_proof_peek(slice_of(data, size), PROOF_INCLUSION, &peeked, NULL);
     ensure(r == ERR_CORRUPT || (r == 0 && peeked.position < peeked.size));
+    r = log_proof_peek(slice_of(data, size), PROOF_CONSISTENCY, &peeked, NULL);
+    ensure(r == ERR_CORRUPT || r == 0);
     if (size >= 3) {
         try_recipe(data, size);
     }

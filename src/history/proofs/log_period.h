@@ -11,13 +11,19 @@ struct log_period {
     char since[TIMEFMT_MS_LEN + 1], until[TIMEFMT_MS_LEN + 1]; /* until is excluded */
     uint64_t events, absent_payloads;                          /* without the neighbours */
     char latest[TIMEFMT_MS_LEN + 1];
+    char closed_at[TIMEFMT_MS_LEN + 1]; /* of the first later event, or "" */
     bool decreased;
 };
 
+bool log_period_includes(const struct log_period *period, const struct log_event *event);
 /* Takes each event of the export in turn. */
 void log_period_count(struct log_period *period, const struct log_event *event);
 /* Takes the export once it has verified. ERR_CORRUPT says at which end events may be missing. */
 int log_period_check(const struct log_period *period, const struct log_proof *export,
-                     struct err *e) MUST_CHECK;
+                     uint64_t now_ms, struct err *e) MUST_CHECK;
+/* Takes the observed_at of the first event after a period. ERR_CORRUPT if it lies in the future:
+ * all events that are appended until then get that time, so it closes no period. */
+int log_period_check_closing_time(const char *observed_at, uint64_t now_ms,
+                                  struct err *e) MUST_CHECK;
 
 #endif

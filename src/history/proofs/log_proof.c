@@ -6,6 +6,7 @@
 #include "base/base64.h"
 #include "base/text.h"
 #include "history/journal/chain.h"
+#include "history/journal/erasure.h"
 #include "json/canon.h"
 #include "json/read.h"
 
@@ -156,8 +157,8 @@ static int read_text(struct slice input, const struct note_verifier *v, struct l
     return r;
 }
 
-int log_proof_open_inclusion(struct slice field, const struct note_verifier *v,
-                             struct log_proof *out, struct err *e)
+int log_proof_open_field(struct slice field, enum log_proof_kind kind,
+                         const struct note_verifier *v, struct log_proof *out, struct err *e)
 {
     struct slice escaped;
     struct buf text = {0};
@@ -169,20 +170,24 @@ int log_proof_open_inclusion(struct slice field, const struct note_verifier *v,
     json_unescape(escaped, &text);
     int r = text.failed ? no_memory(e) : read_text(buf_slice(&text), v, out, e);
     buf_free(&text);
-    if (r == 0 && out->kind != PROOF_INCLUSION) {
-        r = refuse(e, "the proof is not an inclusion proof");
+    if (r == 0 && out->kind != kind) {
+        r = refuse(e, kind == PROOF_INCLUSION ? "the proof is not an inclusion proof"
+                                              : "the proof is not a consistency proof");
     }
     return r;
 }
 
-int log_proof_peek_inclusion(struct slice text, struct log_proof *out, struct err *e)
+int log_proof_peek(struct slice text, enum log_proof_kind kind, struct log_proof *out,
+                   struct err *e)
 {
-    *out = (struct log_proof){.kind = PROOF_INCLUSION};
-    if (!slice_starts(text, SLICE(INCLUSION_TAG))) {
+    bool is_inclusion = kind == PROOF_INCLUSION;
+
+    *out = (struct log_proof){.kind = kind};
+    if (is_inclusion && !slice_starts(text, SLICE(INCLUSION_TAG))) {
         return refuse(e, "it is not an inclusion proof");
     }
-    (void)text_take_until(&text, '\n');
-    int r = read_path(&text, SLICE("index "), out, e);
+    text = is_inclusion ? slice_from(text, sizeof INCLUSION_TAG - 1) : text;
+    int r = read_path(&text, is_inclusion ? SLICE("index ") : SLICE("old "), out, e);
     if (r != 0) {
         return r;
     }
@@ -191,7 +196,7 @@ int log_proof_peek_inclusion(struct slice text, struct log_proof *out, struct er
         return refuse(e, "there is no signature after an empty line");
     }
     r = read_checkpoint(slice_of(text.ptr, (size_t)(gap - text.ptr)), "tallyman/", out, e);
-    if (r == 0 && out->position >= out->size) {
+    if (r == 0 && is_inclusion && out->position >= out->size) {
         r = refuse(e, "the index is outside the checkpoint");
     }
     return r;
@@ -266,7 +271,16 @@ int log_event_open(struct slice object, struct buf *scratch, struct log_event *o
         return r;
     }
     sha256_once(ev.payload, hash);
-    *out = (struct log_event){.has_payload = is_hex_of(ev.envelope.content_hash, hash)};
+    *out = (struct log_event){.has_payload = is_hex_of(ev.envelope.content_hash, hash),
+                              .omits_payload = ev.payload.len == 0,
+                              .is_erasure = erasure_is_request(&(struct line){
+                                  .source = ev.envelope.source, .stream = ev.envelope.stream}),
+                              .source = ev.envelope.source,
+                              .payload = ev.payload};
+    if (out->omits_payload) {
+        sha256_once(SLICE("null"), hash);
+        out->was_null = is_hex_of(ev.envelope.content_hash, hash);
+    }
     if (!out->has_payload && ev.payload.len > 0 && json_type_of(ev.payload) != JSON_NULL) {
         return refuse(e, "the payload does not match its content_hash");
     }
@@ -276,7 +290,7 @@ int log_event_open(struct slice object, struct buf *scratch, struct log_event *o
     if (!is_hex_of(ev.event_hash, hash)) {
         return refuse(e, "the event does not match its event_hash");
     }
-    if (!uuid7_parse(ev.envelope.event_id, &(struct uuid){0}) ||
+    if (!uuid7_parse(ev.envelope.event_id, &out->uuid) ||
         !timefmt_valid_occurred_at(ev.envelope.observed_at) ||
         ev.envelope.observed_at.len != TIMEFMT_MS_LEN) {
         return refuse(e, "the event has a malformed \"event_id\" or \"observed_at\"");
@@ -329,7 +343,7 @@ static int read_canonical(struct slice object, const struct note_verifier *v, st
         json_next_member(&it, &name, &value)) {
         return refuse(e, "expected a JSON object with only the fields \"event\" and \"proof\"");
     }
-    int r = log_proof_open_inclusion(proof, v, p, e);
+    int r = log_proof_open_field(proof, PROOF_INCLUSION, v, p, e);
     return r != 0 ? r : check_event(event, p, e);
 }
 
@@ -372,6 +386,7 @@ int log_proof_open(struct slice input, const struct note_verifier *v, struct log
 void log_proof_free(struct log_proof *p)
 {
     buf_free(&p->subject);
+    log_absent_free(&p->period.absent);
 }
 
 int log_proof_extends(const struct log_proof *p, const struct log_proof *old, struct err *e)

@@ -7,6 +7,7 @@
 #include "base/timefmt.h"
 #include "base/uuid.h"
 #include "history/journal/merkle.h"
+#include "history/proofs/log_absent.h"
 
 #define PROOF_TEXT_MAX   (64u << 10) /* without the event */
 #define PROOF_ORIGIN_MAX 128
@@ -23,7 +24,12 @@ enum log_proof_kind {
 struct log_event {
     struct merkle_hash leaf;
     char id[UUID_TEXT_LEN + 1], observed_at[TIMEFMT_MS_LEN + 1];
+    struct uuid uuid;
     bool has_payload;
+    bool omits_payload;           /* it has no such field, like a neighbour */
+    bool was_null;                /* its content_hash is that of null; set only without a payload */
+    bool is_erasure;              /* by its source and stream */
+    struct slice source, payload; /* JSON, borrowed from the event's text */
 };
 
 struct log_proof {
@@ -40,6 +46,8 @@ struct log_proof {
     struct {
         uint64_t events, absent_payloads;
         struct log_event first, last;
+        struct log_absent absent; /* without neighbours and nulls */
+        uint64_t later_size;      /* of the checkpoint that later erasures needed, or 0 */
     } period;
 };
 
@@ -53,12 +61,14 @@ int log_proof_open(struct slice input, const struct note_verifier *v, struct log
                    struct err *e) MUST_CHECK;
 void log_proof_free(struct log_proof *p);
 
-/* Reads an inclusion proof from the canonical JSON string in `field`, and verifies its signature.
- * Errors and clean-up are those of log_proof_open. */
-int log_proof_open_inclusion(struct slice field, const struct note_verifier *v,
-                             struct log_proof *out, struct err *e) MUST_CHECK;
-/* Reads the position and checkpoint of an inclusion proof's text, and verifies nothing. */
-int log_proof_peek_inclusion(struct slice text, struct log_proof *out, struct err *e) MUST_CHECK;
+/* Reads an inclusion or consistency proof from the canonical JSON string in `field`, and verifies
+ * its signature. Errors and clean-up are those of log_proof_open. */
+int log_proof_open_field(struct slice field, enum log_proof_kind kind,
+                         const struct note_verifier *v, struct log_proof *out,
+                         struct err *e) MUST_CHECK;
+/* Reads the position and checkpoint of such a proof's text, and verifies nothing. */
+int log_proof_peek(struct slice text, enum log_proof_kind kind, struct log_proof *out,
+                   struct err *e) MUST_CHECK;
 bool log_proof_same_checkpoint(const struct log_proof *a, const struct log_proof *b);
 
 /* Recomputes the hashes of an event in canonical JSON. `scratch` is reused between calls. Returns

@@ -77,7 +77,7 @@ def test_each_option_selects_what_a_plain_replay_prints(make_server, workdir):
     assert f"index 3, observed {events[3]['observed_at']}, event {ids[3]}\n" in report
     assert f"index 302, observed {events[302]['observed_at']}, event {ids[302]}\n" in report
     assert "export of 300 consecutive events\n" in report and "events      777\n" in report
-    assert "two ends are the right ones" in report and "erased or withheld" in report
+    assert "two ends are the right ones" in report and "withheld" not in report
 
 
 def forged(line, **changes):
@@ -151,7 +151,9 @@ def test_absent_payloads_are_counted(auditor):
     auditor.server.cli("erase", "--source", "test", "--record-key", "k2", "--yes", check=0)
     erased = export(auditor)
     withheld = erased.replace('"payload":{"n":0}', '"payload":null').replace('"payload":{"n":4},', "")
-    assert [accepted(auditor, text) for text in (before, erased, withheld)] == [(0, 5, 0), (0, 6, 1), (0, 6, 3)]
+    assert [accepted(auditor, text) for text in (before, erased)] == [(0, 5, 0), (0, 6, 1)]
+    assert "accounts for 2 absent payloads" in refused(auditor, withheld)
+    assert verify_export(withheld, auditor.vkey, allow_absent=True) == (0, 6, 3)
     for text, code, message in (before, 0, ""), (erased, 3, "1 of 7 payloads are absent"):
         result = tallyman("check", auditor.save(text), "--vkey", auditor.vkey, "--require-payload")
         assert result.returncode == code and message in result.stderr and bool(result.stdout) == (code == 0)
@@ -309,7 +311,10 @@ def test_the_manuals_recipe_expires_only_old_payloads(auditor, workdir):
                        env={**os.environ, "PATH": f"{pathlib.Path(BINARY).resolve().parent}:{os.environ['PATH']}"})
         return replay_all(server)
 
-    after = run(recipe)
+    key = server.cli("key", "create", "--instance", "--scopes", "history:read,history:erase", "--sources", "crm",
+                     "--json", check=0)
+    (workdir / "crm.key").write_text(json.loads(key.stdout)["token"])
+    after = run(re.sub("tallyman (replay|erase)", rf"\g<0> --url {server.url} --token-file crm.key", recipe))
     payloads = [e["payload"] for e in after if e["source"] in ("before", "crm")]
     assert payloads == [{"n": 0}, *(e["payload"] for e in kept), *[None] * len(expired)]
     assert run(recipe) == after

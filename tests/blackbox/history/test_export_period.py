@@ -7,6 +7,7 @@ from conftest import batch, event, replay_all, tallyman
 from export_verifier import verify_export
 from proof_kit import Auditor
 from waiting import wait_for
+from wrong_clock import restart_with_clock
 
 pytestmark = pytest.mark.no_engine
 END = "9000-01-01"
@@ -30,8 +31,9 @@ def append_at_times(server, count):
     return events, sorted({e["observed_at"] for e in events})
 
 
-def export(auditor, since, until, *more):
-    return auditor.server.cli("replay", "--proof", "--neighbours", "--since", since, "--until", until, *more, check=0)
+def export(auditor, since, until, *more, code=0):
+    return auditor.server.cli("replay", "--proof", "--neighbours", "--since", since, "--until", until, *more,
+                              check=code)
 
 
 def check(auditor, text, since, until, *more, code=0):
@@ -77,7 +79,9 @@ def test_an_export_that_is_cut_at_either_end_shows_no_period(auditor):
     assert check(auditor, text, since.replace("Z", "+00:00"), until) == check(auditor, text, since, until)
     lines = text.splitlines(keepends=True)
     withheld = "".join([*lines[:2], json.dumps(without_payload(json.loads(lines[2]))) + "\n", *lines[3:]])
-    assert "1 absent" in check(auditor, withheld, since, until)
+    assert "1 absent payload" in check(auditor, withheld, since, until, code=3)
+    assert "1 absent" in check(auditor, withheld, since, until, "--allow-absent")
+    assert "2 of the absent payloads: nulls, or the ends" in auditor.check(text)
     assert "1 of" in check(auditor, withheld, since, until, "--require-payload", code=3)
     hint = tallyman("check", auditor.save(text), "--vkey", auditor.vkey, "--require-payload")
     assert hint.returncode == 3 and "--period-since" in hint.stderr
@@ -89,12 +93,39 @@ def test_a_period_is_open_until_a_later_event_exists(auditor):
                                              END, check=1).stderr
     events, times = append_at_times(auditor.server, 2)
     for since in times[1], "8000-01-01":
-        result = export(auditor, since, END)
+        result = export(auditor, since, END, code=1)
         assert "no event after the period" in result.stderr
-        assert "no later event" in check(auditor, result.stdout, since, END, code=3)
+        assert "without its last proof" in check(auditor, result.stdout, since, END, code=3)
+    open_end = auditor.server.cli("replay", "--proof", "--until", END, check=0).stdout
+    assert "no later event" in check(auditor, open_end, times[1], END, code=3)
     size = sum(e["observed_at"] == times[0] for e in events)
-    assert "larger --size" in export(auditor, times[0], times[1], "--size", str(size)).stderr
+    assert "larger --size" in export(auditor, times[0], times[1], "--size", str(size), code=1).stderr
     check(auditor, export(auditor, times[0], times[1], "--size", str(size + 1)).stdout, *times)
+
+
+@pytest.mark.costly
+def test_an_event_in_the_future_closes_no_period(auditor):
+    server, since = auditor.server, "2001-01-01"
+    server.append(batch("early"))
+    restart_with_clock(server, 120).append(batch("slightly fast"))
+    fast = replay_all(server)[-1]["observed_at"]
+    check(auditor, export(auditor, since, fast).stdout, since, fast)
+    restart_with_clock(server, 365 * 86400).append(batch("a year ahead"))
+    restart_with_clock(server, 0).append(batch("misdated"))
+    until = fast.replace("Z", "1Z")
+    result = export(auditor, since, until, code=1)
+    assert "in the future" in result.stderr and "last_proof" not in result.stdout
+    whole = server.cli("replay", "--proof", check=0).stdout
+    assert "in the future" in check(auditor, whole, since, until, code=3)
+    assert "complete" in check(auditor, whole, since, fast)
+    auditor.check(whole)
+
+
+@pytest.mark.costly
+def test_a_first_event_in_the_future_shows_no_empty_period(auditor):
+    restart_with_clock(auditor.server, 86400).append(batch("ahead"))
+    result = export(auditor, "2001-01-01", "2002-01-01", code=1)
+    assert "in the future" in result.stderr and result.stdout == ""
 
 
 def test_mistakes_in_the_options_are_named(auditor):

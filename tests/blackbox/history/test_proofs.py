@@ -167,6 +167,8 @@ def test_a_restore_changes_the_origin_and_shows_what_was_lost(auditor, make_serv
         restored = Auditor(make_server(*SMALL, name=name), workdir)
         origins.add(restored.checkpoint().split("\n")[0])
     assert len(origins) == 3 and restored.vkey == auditor.vkey
+    assert "whether events were lost" in restored.check(restored.server.cli("replay", "--proof", check=0).stdout)
+    assert "lost" not in auditor.check(lost)
     for more in 0, 10, 5:  # shorter than the lost history, as long, and longer
         fill(restored.server, more, f"new{more}")
         result = restored.since(lost, code=3)

@@ -5,6 +5,7 @@ import collections
 import decimal
 import functools
 import hashlib
+import itertools
 import json
 import pathlib
 import re
@@ -14,6 +15,7 @@ import tempfile
 REQUIRED = {"batch_id", "content_hash", "event_hash", "event_id", "kind", "observed_at", "record_key", "source",
             "stream"}
 PROOF = re.compile(r"c2sp\.org/tlog-proof@v1\nindex (\d+)\n((?:.+\n)*)\n(.+\n(\d+)\n(.+)\n)\n((?:— \S+ \S+\n)+)")
+CONSISTENCY = re.compile(r"old (\d+)\n((?:.+\n)*)\n(.+\n(\d+)\n(.+)\n)\n((?:— \S+ \S+\n)+)")
 ED25519_DER_PREFIX = bytes.fromhex("302a300506032b6570032100")
 Proof = collections.namedtuple("Proof", "index checkpoint size root ranges")
 
@@ -76,12 +78,17 @@ def middle(a, b):
     return a + (1 << ((b - a - 1).bit_length() - 1))
 
 
-def read_proof(line, field, vkey):
+def proof_text(line, field):
     require(set(line) == {field, "type"} and line["type"] == "tallyman/export/v1", f"no {field}")
-    match = PROOF.fullmatch(line[field])
+    return line[field]
+
+
+def read_proof(text, vkey):
+    match = PROOF.fullmatch(text)
     require(match, "a malformed proof")
     index, hashes, checkpoint, size, root, signatures = match.groups()
     check_signatures(vkey, checkpoint, signatures)
+    require(int(index) < int(size), "an index outside the checkpoint")
     a, b, noted = 0, int(size), []
     while b - a > 1:  # step 6
         m = middle(a, b)
@@ -116,6 +123,55 @@ def check_root(first, last, events):
     require(node(0, first.size) == first.root, "another root")
 
 
+def later_checkpoint(text, first, vkey):
+    """Step 9."""
+    match = CONSISTENCY.fullmatch(text)
+    require(match, "a malformed proof")
+    old_size, hashes, checkpoint, size, root, signatures = match.groups()
+    check_signatures(vkey, checkpoint, signatures)
+    require(checkpoint.split()[0] == first.checkpoint.split()[0] and int(old_size) == first.size < int(size),
+            "not a later checkpoint")
+    a, b, lefts, hashes = 0, int(size), [], list(map(base64.b64decode, hashes.split()))
+    while b != first.size:
+        m = middle(a, b)
+        lefts.append(first.size > m)
+        a, b = (m, b) if lefts[-1] else (a, m)
+    require(len(hashes) == len(lefts) + (a != 0), "a wrong number of hashes")
+    old = new = first.root if a == 0 else hashes.pop(0)
+    for left, h in zip(reversed(lefts), hashes):
+        old, new = (sha256(b"\1" + h + old), sha256(b"\1" + h + new)) if left else (old, sha256(b"\1" + new + h))
+    require((old, new) == (first.root, base64.b64decode(root)), "an inconsistent checkpoint")
+    return checkpoint
+
+
+def is_erasure(event):
+    return (event["source"], event["stream"]) == ("system", "tallyman.erasures") and has_payload(event)
+
+
+def carried_erasures(lines, first, vkey):
+    """Step 10."""
+    checkpoint = first.checkpoint
+    for line in lines:
+        if "consistency_proof" in line and checkpoint == first.checkpoint:
+            checkpoint = later_checkpoint(proof_text(line, "consistency_proof"), first, vkey)
+            continue
+        require(set(line) == {"event", "proof"}, "a line out of place")
+        proof = read_proof(line["proof"], vkey)
+        require(has_payload(line["event"]) and is_erasure(line["event"]), "not an erasure")
+        require(proof.checkpoint == checkpoint, "another checkpoint")
+        check_root(proof, proof, [line["event"]])
+        yield line["event"]
+
+
+def account_for_payloads(events, erasures):
+    """Step 11, without a period."""
+    named = {name for erasure in erasures for name in erasure["payload"]["event_ids"] if name < erasure["event_id"]}
+    for event in events:
+        is_neighbour = "payload" not in event and event in (events[0], events[-1])
+        require(has_payload(event) or event["event_id"] in named or is_neighbour
+                or event["content_hash"] == sha256(b"null").hex(), "a withheld payload")
+
+
 def unique_fields(pairs):
     require(len(dict(pairs)) == len(pairs), "a repeated field")
     return dict(pairs)
@@ -126,7 +182,7 @@ def exact_integer(text):
     return int(text)
 
 
-def verify_export(text, vkey):
+def verify_export(text, vkey, allow_absent=False):
     """Returns the first and last indexes and the number of absent payloads, or raises Refused."""
     try:
         lines = [json.loads(line, object_pairs_hook=unique_fields, parse_int=exact_integer)
@@ -134,12 +190,16 @@ def verify_export(text, vkey):
     except ValueError as error:
         raise Refused("invalid JSON") from error
     require(len(lines) >= 3, "no events")
-    first, last = read_proof(lines[0], "first_proof", vkey), read_proof(lines[-1], "last_proof", vkey)
-    events = lines[1:-1]
+    first = read_proof(proof_text(lines[0], "first_proof"), vkey)
+    last = read_proof(proof_text(lines[-1], "last_proof"), vkey)
+    events = list(itertools.takewhile(lambda line: "event_id" in line, lines[1:-1]))
     require(first.checkpoint == last.checkpoint, "two checkpoints")
-    require(len(events) == last.index - first.index + 1 and last.index < last.size, "a wrong count")
+    require(0 < len(events) == last.index - first.index + 1, "a wrong count")
     absent = [has_payload(event) for event in events].count(False)
     check_root(first, last, events)
     check_root(first, first, events[:1])
     check_root(last, last, events[-1:])
+    erasures = [*filter(is_erasure, events), *carried_erasures(lines[1 + len(events):-1], first, vkey)]
+    if not allow_absent:
+        account_for_payloads(events, erasures)
     return first.index, last.index, absent
