@@ -24,6 +24,8 @@ struct run {
     struct import_effects effects;
     struct import_parquet parquet;
     struct import_files files;
+    struct import_path paths[ARGS_OPERANDS_MAX];
+    size_t path_count;
 };
 
 /* Returns false if memory ran out. */
@@ -61,51 +63,46 @@ static bool only_warns(const struct run *run)
     return run->yes || run->dry_run;
 }
 
-static bool has_pipe(const struct args *args)
+/* Stops the run if a pipe cannot be copied whole. */
+static void open_paths(struct run *run, const struct args *args)
 {
-    for (unsigned i = 0; i < args->operand_count; i++) {
-        if (import_paths_is_pipe(args->operand[i])) {
-            return true;
+    struct err e = {};
+
+    for (unsigned i = 0; i < args->operand_count && !run->files.stopped; i++) {
+        if (import_path_open(&run->paths[run->path_count++], args->operand[i], &e) != 0) {
+            output_error(VERB, "nothing was stored: %s", e.text);
+            run->files.stopped = true;
         }
     }
-    return false;
 }
 
 /* Stops the run if the files raise a doubt that nobody settles. */
-static void check_files(struct run *run, const struct args *args)
+static void check_files(struct run *run)
 {
     struct import_files *files = &run->files;
     struct import_messages *messages = &run->totals.messages;
 
     if (!only_warns(run) || run->options.id != NULL || import_options_shift(&run->options)) {
-        import_paths_check(files, args->operand, args->operand_count, !only_warns(run));
+        import_paths_check(files, run->paths, run->path_count, !only_warns(run));
     }
-    if (files->stopped) {
+    if (files->stopped || only_warns(run)) {
         return;
     }
-    import_effects_settle(&run->effects, !has_pipe(args));
-    /* Beside a pipe, a row could be taken for the answer, and its own doubts are still to come. */
-    if (messages->doubts > 0 && !has_pipe(args) &&
-        question_continue(VERB, "Import the rows as they are?", ANSWER_S)) {
+    import_effects_settle(&run->effects);
+    if (messages->doubts > 0 && question_continue(VERB, "Import the rows as they are?", ANSWER_S)) {
         messages->doubts = 0;
     }
     files->stopped = messages->doubts > 0;
 }
 
-static void read_inputs(struct run *run, const struct args *args)
+static void read_inputs(struct run *run)
 {
     struct import_files *files = &run->files;
 
-    for (unsigned i = 0; i < args->operand_count && !files->stopped; i++) {
-        files->inspects = only_warns(run) || import_paths_is_pipe(args->operand[i]);
-        import_paths_read(files, args->operand[i]);
-        if (files->inspects && !only_warns(run)) {
-            import_effects_settle(&run->effects, false);
-            files->stopped |= run->totals.messages.doubts > 0;
-        }
-    }
-    if (only_warns(run)) {
-        import_effects_settle(&run->effects, !has_pipe(args));
+    files->inspects = only_warns(run);
+    import_paths_read(files, run->paths, run->path_count);
+    if (files->inspects) {
+        import_effects_settle(&run->effects);
     }
     if (files->manifests > 0 && files->manifests == files->files) {
         output_error(VERB, "only manifests were given; import the files that they list");
@@ -115,12 +112,6 @@ static void read_inputs(struct run *run, const struct args *args)
 
 static int refuse(const struct run *run)
 {
-    if (run->totals.imported > 0) {
-        output_error(VERB, "stopped at a guess, after the rows that the totals count, because a "
-                           "pipe cannot be checked ahead. Settle it as named above, or add --yes. "
-                           "Another --id would store those rows again; see " UNDO_PAGE);
-        return EXIT_FAILED;
-    }
     output_error(VERB,
                  "%s, because the import would have to guess; settle that as named above, or add "
                  "--yes to import the rows as they are",
@@ -132,14 +123,15 @@ static int import_files(struct run *run, const struct args *args)
 {
     struct import_files *files = &run->files;
 
+    open_paths(run, args);
     if (!files->stopped) {
-        check_files(run, args);
+        check_files(run);
     }
-    read_inputs(run, args);
+    read_inputs(run);
+    for (size_t i = 0; i < run->path_count; i++) {
+        import_path_close(&run->paths[i]);
+    }
     bool doubted = run->totals.messages.doubts > 0;
-    if (doubted && !run->dry_run) {
-        import_cancel(files->import);
-    }
     bool finished = !files->stopped && !doubted && (run->dry_run || import_finish(files->import));
     bool complete = finished && files->unreadable == 0;
     import_warnings_end(&run->warnings);

@@ -143,8 +143,7 @@ static void report_webhooks(struct import_effects *fx)
     struct import_webhook *hooks = (void *)fx->project.webhooks.ptr;
 
     for (size_t i = 0; i < fx->project.webhooks.len / sizeof *hooks; i++) {
-        if (hooks[i].is_reached && !hooks[i].is_reported) {
-            hooks[i].is_reported = true;
+        if (hooks[i].is_reached) {
             import_messages_doubt(
                 fx->messages, NULL, 0,
                 "the webhook %s will send imported events, even after a pause, and live events "
@@ -176,14 +175,13 @@ static bool takes_place(struct import_effect *effect)
     return has_new_event(effect);
 }
 
-void import_effects_settle(struct import_effects *fx, bool is_whole)
+void import_effects_settle(struct import_effects *fx)
 {
     bool overlaps = takes_place(&fx->overlap);
     /* Only a run with the same options can have stored these IDs, and it had passed this check. */
-    bool resumes = is_whole && fx->looks_live && fx->overlap.probed.duplicates > 0;
+    bool resumes = fx->looks_live && fx->overlap.probed.duplicates > 0;
 
-    if (overlaps && !resumes && !fx->is_overlap_reported) {
-        fx->is_overlap_reported = true;
+    if (overlaps && !resumes) {
         report_overlap(fx);
     }
     if (takes_place(&fx->webhook)) {

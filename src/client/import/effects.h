@@ -24,17 +24,15 @@ struct import_effects {
     char overlap_file[512]; /* with the line: the first event in a live period */
     uint64_t overlap_line;
     int64_t overlap_start_us; /* of the earliest period that an event is in */
-    bool is_overlap_reported;
-    bool overlaps_segment; /* one of the overlapping events is a Segment call */
-    bool looks_live;       /* the overlapping events would count as live once they are stored */
-    struct buf name;       /* of the current event */
+    bool overlaps_segment;    /* one of the overlapping events is a Segment call */
+    bool looks_live;          /* the overlapping events would count as live once they are stored */
+    struct buf name;          /* of the current event */
 };
 
 void import_effects_add(struct import_effects *fx, const char *file, uint64_t line,
                         const struct import_event *event);
-/* Waits for the server, and reports the effects of all events so far. `is_whole` says that they
- * are the whole import, and that none of them has been sent. */
-void import_effects_settle(struct import_effects *fx, bool is_whole);
+/* Call it once, after the last event. It waits for the server, and reports the effects. */
+void import_effects_settle(struct import_effects *fx);
 void import_effects_free(struct import_effects *fx);
 
 #endif

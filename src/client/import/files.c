@@ -4,7 +4,6 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/stat.h>
 
 #include "base/text.h"
 #include "client/import/split.h"
@@ -23,7 +22,7 @@ struct file {
     struct import_files *run;
     const char *name;
     struct buf start; /* the text that is held until the format is known */
-    bool is_pipe;     /* or standard input */
+    bool was_pipe;    /* or standard input */
     bool detected;
     bool cr_lines; /* lines end in a carriage return alone */
     struct import_split split;
@@ -81,30 +80,6 @@ static void number_copy(struct file *f, struct import_event *event)
     event->copy = first.repeats;
 }
 
-/* The first pass reads on, to name every kind of file. Only a pipe can raise a conflict later. */
-static void check_clock(struct file *f, const struct import_event *event)
-{
-    struct import_files *run = f->run;
-
-    import_clocks_add(&run->clocks, f->name, event->clock, event->time_us != event->written_us);
-    if (!run->is_check && import_clocks_conflict(&run->clocks)) {
-        import_clocks_report(&run->clocks);
-        run->stopped = true;
-    }
-}
-
-/* A pipe is inspected while it is imported, so no batch leaves before it has passed the checks. */
-static void send_line(struct file *f, struct slice text)
-{
-    struct import_files *run = f->run;
-
-    if (run->inspects && import_would_send(run->import, text)) {
-        import_effects_settle(run->effects, false);
-        run->stopped = run->totals->messages.doubts > 0;
-    }
-    run->stopped = run->stopped || !import_add(run->import, f->name, f->line, text);
-}
-
 /* Applies the options, and checks, sends or previews the line.
  * Returns NULL, or why it is invalid. */
 static const char *add_line(struct file *f, struct slice record, struct err *e)
@@ -115,8 +90,8 @@ static const char *add_line(struct file *f, struct slice record, struct err *e)
 
     f->has_events |= event.found;
     f->has_id_column |= event.id.len > 0;
-    if (event.found && import_options_shift(run->options)) {
-        check_clock(f, &event);
+    if (event.found && run->is_check && import_options_shift(run->options)) {
+        import_clocks_add(&run->clocks, f->name, event.clock, event.time_us != event.written_us);
     }
     if (invalid != NULL || run->stopped || (run->is_check && !run->inspects)) {
         return invalid;
@@ -143,7 +118,7 @@ static const char *add_line(struct file *f, struct slice record, struct err *e)
         return NULL;
     }
     if (run->preview == NULL) {
-        send_line(f, event.text);
+        run->stopped = !import_add(run->import, f->name, f->line, event.text);
         return NULL;
     }
     const char *format = f->service != NULL ? f->service : "JSON";
@@ -327,7 +302,7 @@ static int read_text(struct file *f, struct text_file *text, uint64_t size, stru
         progress_update(&f->progress, text_file_offset(text));
     }
     progress_end();
-    if (r == 0 && f->start.len == 0 && f->is_pipe) { /* as when its writer has failed */
+    if (r == 0 && f->start.len == 0 && f->was_pipe) { /* as when its writer has failed */
         return err_set(e, ERR_REFUSED, "%.200s is empty; check the command that writes it",
                        f->name);
     }
@@ -427,20 +402,20 @@ static bool read_member(void *ctx, const struct import_member *m)
     return !run->stopped;
 }
 
-void import_files_read(struct import_files *run, int fd, const char *name)
+void import_files_read(struct import_files *run, int fd, const char *name, bool was_pipe)
 {
     struct text_file *text = NULL;
     struct err e = {0};
     struct os_stat st = {0};
     struct file f;
     char magic[4] = {0};
-    uint64_t size = os_fstat(fd, &st) == 0 && S_ISREG(st.mode) ? st.size : 0;
+    uint64_t size = os_fstat(fd, &st) == 0 ? st.size : 0;
 
     if (size >= sizeof magic) {
         (void)os_pread_full(fd, magic, sizeof magic, 0); /* read_text reports a failure */
     }
     start_file(&f, run, name);
-    f.is_pipe = fd == 0 || S_ISFIFO(st.mode);
+    f.was_pipe = was_pipe;
     if (memcmp(magic, "PK\3\4", sizeof magic) == 0 || memcmp(magic, "PK\5\6", sizeof magic) == 0) {
         if (import_zip_read(fd, name, read_member, run, &e) != 0) {
             import_files_report(run, &e);

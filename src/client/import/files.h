@@ -25,13 +25,13 @@ struct import_files {
     uint64_t after_cutoff; /* events that --before leaves out */
     uint64_t logged_ns;
     bool is_check;   /* the pass before the import: it sends nothing, and reports no failure */
-    bool inspects;   /* the current input goes through `warnings` and `effects` */
+    bool inspects;   /* this pass goes through `warnings` and `effects` */
     bool is_misused; /* --id or --timezone does not fit the inputs */
     bool stopped;    /* the import cannot continue */
 };
 
-/* Reads a file or a ZIP archive. */
-void import_files_read(struct import_files *run, int fd, const char *name);
+/* Reads a regular file, which may be a ZIP archive. A pipe's copy must not be empty. */
+void import_files_read(struct import_files *run, int fd, const char *name, bool was_pipe);
 /* Reports and counts a file that cannot be read. */
 void import_files_report(struct import_files *run, const struct err *e);
 

@@ -67,8 +67,7 @@ static const char *check_other(const char *name, struct slice text, enum import_
     const char *slash = strrchr(name, '/'), *base = slash != NULL ? slash : name;
 
     if (slice_starts(text, SLICE("PAR1"))) {
-        return "a Parquet file, which cannot be read from a pipe or through compression; "
-               "save or decompress it first";
+        return "a Parquet file, which cannot be read through compression; decompress it first";
     }
     if (slice_starts(text, SLICE("BZh"))) {
         return "compressed with bzip2; decompress it with bunzip2";

@@ -186,18 +186,10 @@ static bool rotate(struct import *im)
     return complete(im, &im->batch[im->filling]);
 }
 
-bool import_would_send(const struct import *im, struct slice text)
-{
-    const struct batch *b = &im->batch[im->filling];
-
-    return b->count + 1 >= BATCH_LINES || b->text.len + text.len + 1 >= BATCH_BYTES;
-}
-
 bool import_add(struct import *im, const char *file, uint64_t number, struct slice text)
 {
     struct batch *b = &im->batch[im->filling];
     size_t start = b->text.len, name = b->count > 0 ? b->line[b->count - 1].file : 0;
-    bool sends = import_would_send(im, text);
 
     if (b->count == 0 || strcmp(b->files.ptr + name, file) != 0) {
         name = b->files.len;
@@ -210,7 +202,7 @@ bool import_add(struct import *im, const char *file, uint64_t number, struct sli
         return false;
     }
     b->line[b->count++] = (struct line){name, number, start, b->text.len};
-    return !sends || rotate(im);
+    return (b->count < BATCH_LINES && b->text.len < BATCH_BYTES) || rotate(im);
 }
 
 bool import_finish(struct import *im)
@@ -221,12 +213,6 @@ bool import_finish(struct import *im)
         }
     }
     return true;
-}
-
-void import_cancel(struct import *im)
-{
-    im->batch[im->filling].count = 0;
-    (void)import_finish(im);
 }
 
 int import_open(struct import **out, const struct client *client, uint64_t retry_s,

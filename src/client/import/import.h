@@ -27,11 +27,7 @@ void import_close(struct import *im);
 /* These block while the server's queue is full, and return false if the import cannot continue.
  * `text` has no line feed. */
 bool import_add(struct import *im, const char *file, uint64_t number, struct slice text);
-/* Whether import_add would send this line and those before it, instead of holding them. */
-bool import_would_send(const struct import *im, struct slice text);
 /* Waits until every line is acknowledged or reported. */
 bool import_finish(struct import *im);
-/* Drops the lines that are not sent yet, and waits for the others, so that the totals are right. */
-void import_cancel(struct import *im);
 
 #endif

@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 
 #include "base/text.h"
+#include "client/import/pipe.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "term/output.h"
@@ -25,7 +26,7 @@ static void open_and_read(struct import_files *run, const char *path)
         import_files_report(run, &e);
         return;
     }
-    import_files_read(run, fd, path);
+    import_files_read(run, fd, path, false);
     (void)os_close(fd);
 }
 
@@ -100,14 +101,31 @@ static void read_folder(struct import_files *run, const char *path, struct folde
     buf_free(&folder->names);
 }
 
-void import_paths_read(struct import_files *run, const char *path)
+/* Each pass opens the copy anew, which starts at its beginning. */
+static void read_copy(struct import_files *run, const struct import_path *input)
 {
+    char path[64];
+    struct err e = {};
+
+    (void)snprintf(path, sizeof path, "/proc/self/fd/%d", input->copy);
+    int fd = os_open(path, O_RDONLY, 0);
+    if (fd < 0) {
+        (void)err_os(&e, fd, "open the copy of", input->name);
+        import_files_report(run, &e);
+        return;
+    }
+    import_files_read(run, fd, input->name, true);
+    (void)os_close(fd);
+}
+
+static void read_path(struct import_files *run, const struct import_path *input)
+{
+    const char *path = input->name;
     struct folder top = {0};
     uint64_t before = run->files + run->unreadable;
 
-    run->logged_ns = run->logged_ns != 0 ? run->logged_ns : os_clock_mono_ns();
-    if (strcmp(path, "-") == 0) {
-        import_files_read(run, 0, "standard input");
+    if (input->copy >= 0) {
+        read_copy(run, input);
     } else if (os_stat(path, &top.st) != 0 || !S_ISDIR(top.st.mode)) {
         open_and_read(run, path);
     } else {
@@ -124,40 +142,54 @@ void import_paths_read(struct import_files *run, const char *path)
     }
 }
 
-bool import_paths_is_pipe(const char *path)
+int import_path_open(struct import_path *out, const char *operand, struct err *e)
 {
+    bool is_standard_input = strcmp(operand, "-") == 0;
     struct os_stat st;
 
-    return strcmp(path, "-") == 0 ||
-           (os_stat(path, &st) == 0 && !S_ISREG(st.mode) && !S_ISDIR(st.mode));
+    *out = (struct import_path){is_standard_input ? "standard input" : operand, -1};
+    if (is_standard_input) {
+        return import_pipe_copy(0, out->name, &out->copy, e);
+    }
+    if (os_stat(operand, &st) != 0 || S_ISREG(st.mode) || S_ISDIR(st.mode)) {
+        return 0;
+    }
+    int fd = os_open(operand, O_RDONLY, 0);
+    if (fd < 0) {
+        return err_os(e, fd, "open", operand);
+    }
+    int r = import_pipe_copy(fd, operand, &out->copy, e);
+    (void)os_close(fd);
+    return r;
 }
 
-void import_paths_check(struct import_files *run, const char *const *paths, size_t count,
+void import_path_close(struct import_path *path)
+{
+    if (path->copy >= 0) {
+        (void)os_close(path->copy);
+    }
+}
+
+void import_paths_read(struct import_files *run, const struct import_path *paths, size_t count)
+{
+    run->logged_ns = os_clock_mono_ns();
+    for (size_t i = 0; i < count && !run->stopped; i++) {
+        read_path(run, &paths[i]);
+    }
+}
+
+void import_paths_check(struct import_files *run, const struct import_path *paths, size_t count,
                         bool inspects)
 {
     struct import_files check = *run;
 
     check.is_check = true;
     check.inspects = inspects;
-    for (size_t i = 0; i < count && !check.stopped; i++) {
-        if (!import_paths_is_pipe(paths[i])) {
-            import_paths_read(&check, paths[i]);
-        } else if (run->options->id != NULL && count > 1) {
-            /* Alone it is safe, because no row without an ID is sent. */
-            output_error(IMPORT_VERB,
-                         "with --id, a pipe must be the only input; import it separately");
-            check.stopped = check.is_misused = true;
-        } else if (count > 1) { /* its times may be what the zone is for */
-            import_clocks_add(&check.clocks,
-                              strcmp(paths[i], "-") == 0 ? "standard input" : paths[i],
-                              IMPORT_CLOCK_UNKNOWN, false);
-        }
-    }
+    import_paths_read(&check, paths, count);
     if (import_clocks_conflict(&check.clocks)) {
         import_clocks_report(&check.clocks);
         check.stopped = check.is_misused = true;
     }
-    run->clocks = check.clocks;
     run->stopped = check.stopped;
     run->is_misused = check.is_misused;
 }

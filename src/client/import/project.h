@@ -9,7 +9,7 @@
 struct import_webhook {
     char label[256];  /* its ID and name */
     struct buf names; /* of struct name_hash: the events that it sends; empty for all */
-    bool is_reached, is_reported;
+    bool is_reached;
 };
 
 /* When live events of one name were recorded. */

@@ -117,7 +117,7 @@ def test_a_terminal_is_asked_before_anything_is_stored(client, workdir, flags, a
 
 @pytest.mark.parametrize("script, asks", [
     ('"$@" rows', True), ('"$@" rows & wait $!', False), ('"$@" rows 2>&1 | cat', False),
-    ('cat rows | "$@" -', False), ('"$@" -', False)], ids=["foreground", "background", "logged", "piped", "pasted"])
+    ('cat rows | "$@" -', False), ('"$@" -', True)], ids=["foreground", "background", "logged", "piped", "pasted"])
 def test_a_shell_job_asks_only_if_it_can_read_an_answer(client, workdir, script, asks):
     client.send(event("live", name="a", at=time.time() - 60))
     client.settle()
@@ -125,7 +125,7 @@ def test_a_shell_job_asks_only_if_it_can_read_an_answer(client, workdir, script,
     (workdir / "rows").write_text(rows)
     keyboard, terminal = pty.openpty()
     end_of_file = "\x04"
-    os.write(keyboard, ("yes\n" if "rows" in script else rows + 4 * end_of_file).encode())
+    os.write(keyboard, ("yes\n" if "rows" in script else rows + end_of_file + "yes\n").encode())
     # Job control needs a controlling terminal.
     shell = ["setsid", "--ctty", "--wait", "bash", "-o", "pipefail", "-mc", f"{script}; exit $?", "bash"]
     with open(keyboard, "rb", buffering=0) as output:

@@ -5,6 +5,7 @@ import os
 import re
 import resource
 import signal
+import subprocess
 import time
 import uuid
 
@@ -12,14 +13,15 @@ import pytest
 
 from both_engines import engines, serving
 from capture_kit import Door, rfc3339
-from conftest import free_port, tallyman
+from conftest import BINARY, free_port, tallyman
 from contract import Contract
 from export_client import server_flags
 from person_client import Persons, event
 from import_files import SAMPLES, archive
-from import_kit import SAMPLES as JSON_SAMPLES, line, run
+from import_kit import PARQUET, SAMPLES as JSON_SAMPLES, line, run
 from import_options import HEADER, load
 from import_services import NOON, amplitude, lines, mixpanel, umami
+from waiting import HANG_SECONDS
 
 AT = "2024-01-31T12:00:00Z"
 LOCAL = "2024-01-31 12:00:00"
@@ -131,12 +133,35 @@ def test_invalid_rows_need_no_guess(load_file):
     assert load_file(HEADER + orders(1) + f"order,,{LOCAL},1,paid\n" * 2, check=4)[0] == (1, 0, 2)
 
 
-def test_a_pipe_stops_before_the_batch_with_the_guess(client):
-    assert load(client, HEADER + orders(5) + orders(1), check=2)[0] == (0, 0, 0)
-    text = HEADER + orders(1200) + orders(1, LOCAL).replace("order", "late") + orders(2000, "2024-02-01T00:00:00Z")
-    totals, messages = load(client, text, check=1)
-    assert totals == (1000, 0, 0) and "a pipe cannot be checked ahead" in messages
-    assert load(client, text, "--timezone", "UTC")[0] == (2201, 1000, 0)
+def flipped():
+    rows = "".join(f"order,ann,{AT},{n},100\n" for n in range(3000))
+    return gzip.compress((HEADER + rows).encode(), 0).replace(b",7,100", b",7,900")
+
+
+@pytest.mark.parametrize("content, code, imported", [
+    ((HEADER + orders(1500) + orders(1)).encode(), 2, 0), (flipped(), 1, 0),
+    (archive({"a.csv": HEADER + orders(2)}), 0, 2),
+    pytest.param(PARQUET.read_bytes(), 0, 2, marks=pytest.mark.no_asan)],
+    ids=["a late guess", "damaged gzip", "ZIP", "Parquet"])
+@pytest.mark.parametrize("script", ['cat rows | "$@" -', '"$@" - <rows', '"$@" <(cat rows)'],
+                         ids=["piped", "redirected", "substituted"])
+def test_a_pipe_is_imported_as_a_file(client, workdir, script, content, code, imported):
+    (workdir / "rows").write_bytes(content)
+    command = BINARY, "import", client.name, "--json", "--data", client.server.data
+    result = subprocess.run(["bash", "-c", script, "bash", *command], cwd=workdir, capture_output=True,
+                            env={**os.environ, "TMPDIR": str(workdir)}, timeout=HANG_SECONDS)
+    assert (result.returncode, json.loads(result.stdout)["imported"]) == (code, imported), result.stderr
+    assert os.listdir(workdir) == ["rows"]
+    assert run(client.server, client, workdir / "rows", check=code)[0] == (0, imported, 0)
+
+
+def test_a_pipe_that_does_not_fit_in_the_temporary_folder_stores_nothing(client, workdir):
+    (workdir / "rows").write_text(line())
+    result = tallyman("import", client.name, workdir / "rows", "-", "--data", client.server.data,
+                      input=HEADER + orders(2000), env={**os.environ, "TMPDIR": str(workdir)},
+                      preexec_fn=forbid_large_files)
+    assert result.returncode == 1 and result.stdout.startswith("0 imported")
+    assert f"temporary file in {workdir}" in result.stderr and "set TMPDIR" in result.stderr
 
 
 def twice(record, **changes):
@@ -175,9 +200,8 @@ def test_a_zone_for_one_file_never_shifts_another_services_export(client, workdi
         messages = client.server.cli("import", client.name, *args, "--timezone", "Europe/Berlin",
                                      input=plain.read_text(), check=2).stderr
         assert "separate commands" in messages and f"{export}: " in messages and "without --timezone" in messages
-    totals, messages = run(client.server, client, plain, "-", "--timezone", "Europe/Berlin",
-                           input=EXPORTS[name], check=1)
-    assert totals == (0, 0, 0) and "separate commands" in messages
+    assert "standard input: " in client.server.cli("import", client.name, plain, "-", "--timezone", "Europe/Berlin",
+                                                   input=EXPORTS[name], check=2).stderr
     assert run(client.server, client, plain, "--timezone", "Europe/Berlin")[0] == (1, 0, 0)
     assert run(client.server, client, export)[0] == (1, 1, 0)
     assert run(client.server, client, plain, export, "--timezone", "UTC")[0] == (0, 3, 0)

@@ -123,13 +123,15 @@ def test_a_wrong_option_stores_nothing(client, workdir):
     (workdir / "c").write_text(line())
     for flags, cause in [
             (["--id", "order_id", workdir / "b"], 'b has no column "order_id"'),
-            (["--id", "order_id", workdir / "c"], "c has no field"), (["--id", "order_id", "-"], "only input"),
+            (["--id", "order_id", workdir / "c"], "c has no field"),
             *[(["--timezone", zone], "unknown") for zone in ("Mars/Olympus", "Europe", "leapseconds", "", "UTC+9")],
             *[(["--before", when], "unreadable") for when in ("01/02/2024", "yesterday", "")]]:
         assert cause in client.server.cli("import", client.name, workdir / "a", *flags, input="", check=2).stderr
     for name in "bc":
         client.server.cli("import", client.name, "-", "--id", "order_id", input=(workdir / name).read_text(), check=2)
     assert stored_times(client) == {}
+    assert load(client, HEADER + "e,u,2024-01-31,new,\n", workdir / "a", "--id", "order_id", "--timezone", "UTC")[0] == (
+        6001, 0, 0)
 
 
 def test_the_overlap_warning_gives_the_time_for_before(client):
