@@ -28,6 +28,7 @@ static int put_webhook(void *ctx, struct sqlite3_stmt *row, struct err *e)
     jw_object(call->out, nullptr);
     jw_cstr(call->out, "id", id.ptr);
     jw_cstr(call->out, "name", shows_label ? label.ptr : nullptr);
+    jw_time(call->out, "created_at", sqlite3_column_int64(row, 3));
     jw_array(call->out, "name_hashes");
     struct json_iter it = json_iter_array(names);
     for (struct slice value; r == 0 && json_next_element(&it, &value);) {
@@ -49,7 +50,7 @@ static int list_webhooks(struct call *call, struct err *e)
     }
     jw_array(call->out, "webhooks");
     r = sql_each(store_reader_db(reader),
-                 "SELECT name, label, ifnull(settings -> 'names', '[]') FROM pipelines"
+                 "SELECT name, label, ifnull(settings -> 'names', '[]'), created_ms FROM pipelines"
                  " WHERE project = ?1 AND kind = 'webhook' AND source = 'events' ORDER BY id",
                  SQL_ARGS(SQL_INT(call->project)), put_webhook, call, e);
     jw_end_array(call->out);
@@ -101,13 +102,14 @@ static int send_live_events(struct call *call, struct err *)
 static const struct field webhook[] = {
     FIELD(TEXT, "id", "The pipeline's id"),
     FIELD(TEXT, "name", "Null if it has none, or without project:manage", .nullable = true),
+    FIELD(TIME, "created_at", "When the webhook was created"),
     FIELD(TEXTS, "name_hashes", "Of the event names that it sends, as name_hash; empty for all"),
     {}};
 
 static const struct field live_event[] = {
     FIELD(TEXT, "name_hash", "The first 16 hexadecimal digits of the SHA-256 of the event name"),
-    FIELD(TIME, "first_at", "The time of the first such event"),
-    FIELD(TIME, "last_at", "Null unless all events arrived over a day late", .nullable = true),
+    FIELD(TIME, "starts_at", "The time of the first such event"),
+    FIELD(TIME, "ends_at", "That of the last, plus a day unless all events arrived late"),
     {}};
 
 const struct operation import_check_operations[] = {

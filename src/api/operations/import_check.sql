@@ -9,11 +9,12 @@ FROM events
 WHERE source != 'import' AND source != {{source}} AND (NOT late OR type IN ('capture', 'native'))
 GROUP BY counted_as, late
 
--- The hash is that of events/ingest/name_hash.h.
+-- The hash is that of events/ingest/name_hash.h. A live period lasts a day beyond its last event, because later
+-- events may still be on their way.
 -- name: live events
 WITH t -> concat(replaceOne(toString(t, 'UTC'), ' ', 'T'), 'Z') AS rfc3339
-SELECT lower(hex(substring(SHA256(counted_as), 1, 8))) AS name_hash, rfc3339(earliest) AS first_at,
-  if(late, rfc3339(latest), NULL) AS last_at
+SELECT lower(hex(substring(SHA256(counted_as), 1, 8))) AS name_hash, rfc3339(earliest) AS starts_at,
+  rfc3339(if(late, latest, addDays(latest, 1))) AS ends_at
 FROM ({{periods}})
 WHERE late = all_are_late
 ORDER BY event_count DESC, name_hash

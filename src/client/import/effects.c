@@ -122,6 +122,7 @@ static bool sends(const struct import_webhook *hook, struct slice name)
     return found;
 }
 
+/* A webhook is meant to send what happens after its creation, such as a nightly import's orders. */
 static void check_webhooks(struct import_effects *fx, const struct import_event *event)
 {
     struct import_webhook *hooks = (void *)fx->project.webhooks.ptr;
@@ -129,7 +130,9 @@ static void check_webhooks(struct import_effects *fx, const struct import_event 
     bool is_sent = false;
 
     for (size_t i = 0; i < count; i++) {
-        if (sends(&hooks[i], buf_slice(&fx->name))) {
+        bool is_older = event->time_us / US_PER_SECOND < hooks[i].created_us / US_PER_SECOND;
+
+        if (is_older && sends(&hooks[i], buf_slice(&fx->name))) {
             hooks[i].is_reached = is_sent = true;
         }
     }
@@ -146,8 +149,9 @@ static void report_webhooks(struct import_effects *fx)
         if (hooks[i].is_reached) {
             import_messages_doubt(
                 fx->messages, NULL, 0,
-                "the webhook %s will send imported events, even after a pause, and live events "
-                "wait behind them; to avoid that, use `tallyman pipeline delete`, and create it "
+                "the webhook %s will send imported events that are older than itself, even after a "
+                "pause, and live events wait behind them; to avoid that, use `tallyman pipeline "
+                "delete`, and create it "
                 "again after the import",
                 hooks[i].label);
         }

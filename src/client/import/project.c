@@ -81,6 +81,7 @@ static void add_webhook(struct import_project *p, struct slice row)
         (void)snprintf(hash.text, sizeof hash.text, "%.*s", (int)text.len, text.ptr);
         buf_put(&hook.names, &hash, sizeof hash);
     }
+    (void)times_parse(json_raw_or_empty(row, "created_at"), &hook.created_us);
     buf_put(&p->webhooks, &hook, sizeof hook);
 }
 
@@ -117,10 +118,8 @@ static void read_periods(struct reader *r, const char *source)
         struct import_period period = {};
 
         (void)json_member_text(row, SLICE("name_hash"), period.name.text, sizeof period.name.text);
-        (void)times_parse(json_raw_or_empty(row, "first_at"), &period.first_us);
-        if (!times_parse(json_raw_or_empty(row, "last_at"), &period.last_us)) {
-            period.last_us = INT64_MAX;
-        }
+        (void)times_parse(json_raw_or_empty(row, "starts_at"), &period.first_us);
+        (void)times_parse(json_raw_or_empty(row, "ends_at"), &period.last_us);
         buf_put(periods, &period, sizeof period);
     }
     if (periods->len > 0) {

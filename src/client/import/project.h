@@ -9,14 +9,14 @@
 struct import_webhook {
     char label[256];  /* its ID and name */
     struct buf names; /* of struct name_hash: the events that it sends; empty for all */
+    int64_t created_us;
     bool is_reached;
 };
 
 /* When live events of one name were recorded. */
 struct import_period {
     struct name_hash name; /* first */
-    int64_t first_us;
-    int64_t last_us; /* INT64_MAX unless the events arrived late, as an import's do */
+    int64_t first_us, last_us;
 };
 
 struct import_project {

@@ -274,6 +274,18 @@ def test_a_nightly_import_overlaps_only_live_events_of_its_own_names(client, loa
         assert f"--before {rfc3339(now - start)[:19]}Z" in load_file(text, check=2)[1]
 
 
+def test_a_name_that_is_no_longer_sent_live_overlaps_only_until_a_day_after_its_last_event(client, load_file):
+    client.send(event("live", name="order"))
+    client.settle()
+    assert "overlaps" in load_file(HEADER + orders(1, rfc3339(time.time() + 23 * 3600)), check=2)[1]
+    assert load_file(HEADER + orders(1, rfc3339(time.time() + 25 * 3600)))[0] == (1, 0, 0)
+
+
+def test_a_webhook_is_no_guess_for_events_from_after_its_creation(client, load_file):
+    add_webhook(client)
+    assert load_file(HEADER + orders(2, rfc3339(time.time())), "--id", "order_id") == ((2, 0, 0), "")
+
+
 def test_live_segment_pages_count_as_views(client, load_file):
     now = int(time.time())
     page = {"type": "page", "name": "Home", "userId": "u", "messageId": "m", "timestamp": rfc3339(now - 60)}
@@ -323,13 +335,14 @@ def test_the_endpoints_dry_run_only_counts(client):
 
 
 def test_a_key_that_may_import_is_checked_without_reading_names(client, workdir):
-    client.send(event("live", name="secret plan", at=time.time() - 60))
+    start = time.time() - 60
+    client.send(event("live", name="secret plan", at=start))
     add_webhook(client, "refund")
     client.settle()
     key = client.key("events:write")
 
     def remote(name, *flags, url=client.server.url):
-        (workdir / "rows").write_text(line(name, timestamp=rfc3339(time.time()), uuid=str(uuid.uuid4())))
+        (workdir / "rows").write_text(line(name, timestamp=rfc3339(start + 1), uuid=str(uuid.uuid4())))
         result = tallyman("import", client.name, workdir / "rows", "--url", url, *flags,
                           env={**os.environ, "TALLYMAN_TOKEN": key})
         return result.returncode, result.stderr
