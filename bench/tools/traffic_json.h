@@ -265,7 +265,7 @@ static inline void traffic_library(struct traffic_writer *w)
     traffic_digits(traffic_digits(insert_id, payload_next(&state), 36, 8), w->detail, 36, 8);
     traffic_put_time(started, traffic_time_ms(w->traffic, w->step.first) - 30);
     w->at = traffic_put(w->at,
-                        "\"$lib\":\"web\",\"$lib_version\":\"1.449.2\",\"$insert_id\":\"%s\","
+                        "\"$lib\":\"web\",\"$lib_version\":\"1.467.18\",\"$insert_id\":\"%s\","
                         "\"$time\":%u.%03u,\"$sdk_dist_channel\":\"npm\","
                         "\"$initialization_time\":\"%s\","
                         "\"$configured_session_timeout_ms\":1800000,\"distinct_id\":\"%s\","
@@ -374,9 +374,8 @@ static inline void traffic_session(struct traffic_writer *w)
     if (w->source->utm_source != NULL) {
         traffic_campaign(w, "$session_entry_");
     }
-    w->at =
-        traffic_put(w->at, "\"$recording_status\":\"disabled\",\"$sdk_debug_retry_queue_size\":0,"
-                           "\"$lib_custom_api_host\":\"https://t.example.com\",");
+    w->at = traffic_put(w->at, "\"$recording_status\":\"disabled\","
+                               "\"$lib_custom_api_host\":\"https://t.example.com\",");
     traffic_id(w, "$pageview_id", TRAFFIC_FOR_UUID, w->step.view.number);
 }
 

@@ -45,7 +45,6 @@ standalone('pasted snippet: it records when joined, minified or under a nonce, a
     if (name !== 'loader') assert.deepEqual(paths.filter((path) => path.includes('surveys')), [], name)
     await page.context().close()
   }
-  // The SDK gives its own script no nonce, and then fetches the configuration as JSON.
-  assert.deepEqual(failures, [`nonce: csp for ${server.url}/array/${token}/config.js`])
+  assert.deepEqual(failures, [])
   await server.stop()
 }, { pool: 'browser' })
