@@ -49,7 +49,7 @@ struct replay {
 int replay_all(struct replay *p);
 /* For continuing after the first of the last N events. */
 void replay_turn_last_into_limit(struct replay *p);
-/* Notes a printed event of an export in p->absent. Returns 0 or ERR_NO_MEMORY, and prints nothing. */
+/* Notes an exported event in p->absent. Returns 0 or ERR_NO_MEMORY, and prints nothing. */
 int replay_note_erasure(struct replay *p, struct slice event, struct err *e) MUST_CHECK;
 /* Appends to `ids` the struct id of each erasure after the event `after` that p->absent needs. */
 int replay_find_erasures(struct replay *p, struct id after, struct buf *ids);

@@ -12,8 +12,7 @@ static const struct problem_kind disk_full = {
     .remedy = "Free space or grow the file system; no restart is needed. If a client is flooding a "
               "project, revoke its key. To get space back, run `tallyman project delete`, or "
               "delete the flood or "
-              "old events, as docs/operations/troubleshooting.md shows. In a cluster, this node "
-              "hands over by itself once a standby has enough free space.",
+              "old events, as docs/operations/troubleshooting.md shows.",
     .critical = true};
 
 void serve_disk_tick(const struct store *store, bool embedded_engine)

@@ -74,6 +74,9 @@ export function historyTests() {
     assert.equal(await page.getByLabel('Select days by').inputValue(), 'occurred');
     await audit('history-occurred');
     assert.deepEqual((await csvLines()).slice(1).map((line) => line.match(/old-\d/)[0]), ['old-3', 'old-0']);
+    await page.getByLabel('Record key').fill('old-0.'); // typed, but not applied
+    assert.equal((await csvLines()).length, 1 + 1);
+    await see('old-0.', rows.first());
     await open('history?date=occurred&from=1969-07-20&to=1969-07-20');
     await see('old-1.', rows.first());
   });

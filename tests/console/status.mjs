@@ -96,7 +96,12 @@ test('the count of rejected events is that of the list, leads to it, and goes wh
   await click('Delete event');
   await see('29 rejected');
   await audit('rejected-list');
+  await click('Next');
+  await rowCount(4);
+  await post('/batch', { api_key: token, batch: [{ event: 'counted' }] });
+  await see('30 rejected');
   await pressButton('Clear list');
+  await see('Clear the list?', dialog);
   await post('/batch', { api_key: token, batch: [{ event: 'unseen' }] });
   await pressButton('Delete all');
   await rowCount(1);

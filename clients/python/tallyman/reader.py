@@ -60,7 +60,7 @@ def follow_pages(operation: Operation, query: Query) -> Pages:
 
 def lag_seconds(new_operation: Callable[[], Operation], query: Query, last: int | None, cursor: str | None) -> float:
     """Asks the server, because what a slow reader has buffered is as old as the reader's lag."""
-    start = {"last": last} if last and cursor is None else {"after": cursor, "limit": 1}
+    start: Query = {"last": last} if last and cursor is None else {"after": cursor, "limit": 1}
     unread = new_operation().call("/v1/events", {**query, **start})["events"]
     if not unread:
         return 0.0

@@ -33,9 +33,10 @@ struct check {
 #define OF_PROJECTS(table)                                                           \
     " FROM " table " t JOIN projects p ON p.id = t.project WHERE ?1 IN ('', p.name)" \
     " AND " PROJECT_IS_LIVE("p.id")
-/* A pipeline's error can quote its receiver, so only its id is given. */
+/* A pipeline's error can quote its receiver, so only its ID and its name are given. */
+#define PIPELINE_TITLE "t.kind || ' ' || t.name || iif(t.label = '', '', ' \"' || t.label || '\"')"
 #define PIPELINES(condition, note)                                                           \
-    "SELECT p.name, min(t.kind || ' ' || t.name || " note ") || iif(count(*) > 1,"           \
+    "SELECT p.name, min(" PIPELINE_TITLE " || " note ") || iif(count(*) > 1,"                \
     " printf(', and %d more', count(*) - 1), '')" OF_PROJECTS("pipelines") " AND " condition \
                                                                            " GROUP BY p.name"
 #define FILES_IN(packages, deliveries, more)                                                       \
@@ -305,12 +306,23 @@ static void visit_raised(void *ctx, const struct problem *p)
     }
 }
 
+/* A full disk is no project's own problem, but explains why its events do not arrive. */
+static void visit_full_disk(void *ctx, const struct problem *p)
+{
+    const struct visit *v = ctx;
+
+    if (strcmp(p->kind->code, "disk_full") == 0) {
+        v->fn(v->ctx, p);
+    }
+}
+
 int checks_project(const char *data, struct sqlite3 *db, const char *project, unsigned scopes,
                    checks_problem_fn *fn, void *ctx, struct err *e)
 {
     struct sqlite3 *databases[DATABASES] = {[QUEUE] = db};
     int r = 0;
 
+    problem_each("", visit_full_disk, &(struct visit){.fn = fn, .ctx = ctx});
     /* The status of events must not depend on the files' index, which has its own problem. */
     if ((scopes & SCOPES_FILE_STATUS) != 0) {
         (void)open_files(data, &databases[FILES], &(struct err){0});

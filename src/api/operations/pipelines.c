@@ -162,6 +162,9 @@ static int describe(struct call *call, int64_t id, bool thorough, struct err *e)
         buf_printf(call->out, ",\"%.*s\":%.*s", (int)name.len, name.ptr, (int)value.len, value.ptr);
     }
     jw_cstr(call->out, "creator", p->creator);
+    if (p->grant_key > 0) {
+        jw_id(call->out, "creator_key_id", p->grant_key);
+    }
     jw_time(call->out, "created_at", p->created_ms);
     r = handlers_of(p->kind)->describe(call, thorough, e);
     if (thorough) {
@@ -377,6 +380,7 @@ static const struct field pipeline[] = {
     FIELD(TIME, "next_attempt_at", "When the backoff ends", .nullable = true),
     FIELD(TIME, "last_success_at", "When a request last succeeded", .nullable = true),
     FIELD(TEXT, "creator", "The name of the key whose rights it uses"),
+    FIELD(ID, "creator_key_id", "That key's id; absent for the Unix socket", .optional = true),
     FIELD(TIME, "created_at", "When it was created"),
     EXPORT_FIELDS,
     EXPORT_FIELD(TEXT, "waiting_for", "what must reach ClickHouse first", .nullable = true),

@@ -239,13 +239,21 @@ function eventList(signal) {
     FILTERS.map(([, label], index) => field(label, inputs[index])),
     h('button', {}, 'Filter'),
   );
-  const inWords = () =>
-    FILTERS.flatMap(([name]) => (params()[name] ? `${name} ${params()[name]}` : []));
-  const csv = csvButton('history', () => exportRows(queryOf(params()), signal), {
+  /** A download first applies filters that are only typed, so that the file and the list agree. */
+  function typed() {
+    const isChanged = inputs.some(({ name, value }) => value !== (params()[name] ?? ''));
+    if (isChanged) apply(Object.fromEntries(new FormData(filters)));
+    return params();
+  }
+  function inWords() {
+    const chosen = typed();
+    return FILTERS.flatMap(([name]) => (chosen[name] ? `${name} ${chosen[name]}` : []));
+  }
+  const csv = csvButton('history', () => exportRows(queryOf(typed()), signal), {
     filters: inWords,
   });
   const lines = Object.assign(
-    button('NDJSON', () => downloadLines(queryOf(params()), inWords(), signal), 'switch csv'),
+    button('NDJSON', () => downloadLines(queryOf(typed()), inWords(), signal), 'switch csv'),
     { ariaLabel: 'Download history NDJSON', title: 'The stored lines, with their hashes' },
   );
   signal.addEventListener('abort', () => shown.abort());

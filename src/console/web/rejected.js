@@ -105,10 +105,10 @@ export function rejectedTab(signal, { id }) {
   const list = `${projectPath(id)}/rejected`;
   const note =
     'These were invalid when they arrived. Correct them here, and fix the client that sent them.';
-  let newestId = '0';
   /** Events that arrive while the dialog is open stay, since nobody has seen them. */
-  function askToClear() {
-    const query = { through_id: newestId };
+  async function askToClear() {
+    const { rejected } = await api(list, { query: { limit: 1, newest_first: true } });
+    const query = { through_id: rejected[0]?.id ?? '0' };
     async function action() {
       const { removed } = await api(list, { method: 'DELETE', query });
       toast(`${count(removed, 'rejected event')} deleted.`);
@@ -127,7 +127,6 @@ export function rejectedTab(signal, { id }) {
           query: { limit: PAGE_ROWS, after_id: after, newest_first: true },
           signal: current,
         });
-        if (!after) newestId = page.rejected[0]?.id ?? '0';
         clear.hidden = page.rejected.length === 0;
         return { rows: page.rejected, next: page.next_after_id };
       },

@@ -1,4 +1,4 @@
-"""An export proves an erasure of each absent payload. The verifier written from the reference must agree with `check`."""
+"""An export proves an erasure of each absent payload. The independent verifier must agree with `check`."""
 import json
 
 import pytest
@@ -62,7 +62,7 @@ def test_an_export_carries_only_the_erasures_that_it_needs(auditor):
     fill(server, 6)
     inside = erase(server, 1)
     fill(server, 3, "later")
-    outside, needed, _repeated, last = erase(server, 8), erase(server, 0, 2, 9), erase(server, 1, 2), erase(server, 5)
+    outside, needed, _, last = erase(server, 8), erase(server, 0, 2, 9), erase(server, 1, 2), erase(server, 5)
     for options, erasures, erased in [(["--limit", 7], [needed, last], 4), (["--limit", 6], [inside, needed, last], 4),
                                       (["--limit", 1], [needed], 1), (["--limit", 9], [outside, needed, last], 5),
                                       ([], [], 6)]:

@@ -10,7 +10,7 @@ import time
 import pytest
 from conftest import BINARY, ROOT, tallyman
 from mutation_client import Client, edit_database
-from test_full_disk import small_disk  # noqa: F401 (a fixture)
+from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from waiting import HANG_SECONDS, wait_for
 
 
@@ -50,11 +50,12 @@ def test_failing_webhooks_and_files_are_listed_everywhere(make_server, workdir):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{closed.getsockname()[1]}/secret"
-        hooks = [shop.call("create-pipeline", "pipelines", 201, {"url": url})["id"] for _ in range(2)]
+        hooks = [shop.call("create-pipeline", "pipelines", 201, {"url": url, "name": "CRM"})["id"] for _ in range(2)]
         shop.capture()
         failing, files = ("pipeline_failing", shop.name), ("files_failing", "scans")
         wait_for(lambda: files in (found := problems(server)) and "1 more" in found.get(failing, {}).get("detail", ""))
         assert set(problems(server)) == {failing, files, ("no_destination", "")}
+        assert problems(server)[failing]["detail"].startswith(f'webhook {min(hooks)} "CRM" (failed')
         assert "secret" not in problems(server)[failing]["detail"] and "pipeline_failing" in server.log
         assert "space" not in problems(server)[files]["remedy"]
 
@@ -161,6 +162,24 @@ def test_a_filling_disk_is_reported_before_writes_are_refused(make_server, small
     assert codes() == {"disk_low"} and server.get("/readyz").status == 200
     (small_disk / "filler").unlink()
     wait_for(lambda: codes() == set())
+    server.stop()
+
+
+@pytest.mark.no_engine
+@pytest.mark.integration
+@pytest.mark.parametrize("small_disk", ["tmpfs"], indirect=True)
+def test_a_projects_status_says_that_the_disk_is_full(make_server, small_disk):  # noqa: F811
+    def listed():
+        return problems(server, f"/api/v1/projects/{shop.name}/status", key).get(("disk_full", ""))
+
+    server = make_server(name=str(small_disk / "data"), start=False)
+    shop = Client(server.start())
+    key = server.cli("key", "create", shop.name, "--scopes", "events:read", check=0).stdout.split()[-1]
+    assert listed() is None
+    fill(small_disk / "filler")
+    assert "New events are refused" in wait_for(listed)["detail"]
+    (small_disk / "filler").unlink()
+    wait_for(lambda: listed() is None)
     server.stop()
 
 
