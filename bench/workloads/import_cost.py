@@ -82,7 +82,8 @@ def measure_import(server: Server, program: str, path: pathlib.Path) -> dict[str
     server.api("projects", {"id": "bench"})
     server.wait_until_idle()
     server_before, command_before = server.cpu_seconds(), commands_seconds()
-    subprocess.run([program, "import", "bench", path, "--data", server.data], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([program, "import", "--project", "bench", path, "--data", server.data],
+                   check=True, stdout=subprocess.DEVNULL)
     command = commands_seconds() - command_before
     server.api("wait", {"timeout": 3600})
     server.wait_until("the sessions are stored", lambda: EVENTS < UNSTORED_EVENTS or int(

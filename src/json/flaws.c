@@ -1,9 +1,7 @@
-/* The walk over tolerated text that finds what is wrong with its content; see flaws.h.
+/* What is wrong with the content of tolerated text; see flaws.h.
  *
- * The text is checked first, so this walk needs no grammar: outside of strings it stops at
- * brackets, quotes and numbers and steps over the rest. A string is a name exactly when a colon
- * follows it. A flaw is what json/canon.h refuses, so that text without flaws has a canonical form,
- * and \u0000, which canon takes and databases do not.
+ * tolerant.c walks. A flaw is what json/canon.h refuses, so that text without flaws has a canonical
+ * form, and \u0000, which canon takes and databases do not.
  *
  * Memory: eight bytes for each member of the objects that are open at a time, and for each replaced
  * member; the first FLAWS_ROOM are on the stack. Power failure: nothing here is stored.
@@ -44,9 +42,7 @@ unsigned flaws_unicode(const char *at, const char *end, const char **behind)
     return pair ? 0 : JSON_FLAW_SURROGATE;
 }
 
-/* From behind an opening quote to behind the closing one. *plain: the text between them is its own
- * mended and unescaped form. */
-static const char *string_flaws(struct flaws *f, const char *at, const char *end, bool *plain)
+const char *flaws_string(struct flaws *f, const char *at, const char *end, bool *plain)
 {
     *plain = true;
     for (;;) {
@@ -134,64 +130,6 @@ unsigned flaws_number(const char *at, const char *end, const char **behind, bool
     return slice_eq(spelling, literal) ? 0 : JSON_FLAW_NUMBER;
 }
 
-/* A string, and what it is entered as when it is a name. */
-static inline const char *string_or_name(struct flaws *f, const char *at, const char *end)
-{
-    bool plain;
-    const char *behind = string_flaws(f, at + 1, end, &plain);
-    const char *next = scan_space(behind, end);
-    if (next < end && *next == ':') {
-        struct slice name = {.ptr = at + 1, .len = (size_t)(behind - at) - 2};
-        uint64_t hash = flaws_name_hash(name, plain);
-        flaws_list_add(f, &f->names, hash << 32 | (uint64_t)(at - f->value.ptr));
-    }
-    return next;
-}
-
-static void walk(struct flaws *f)
-{
-    uint32_t first[JSON_TOLERANT_DEPTH]; /* of the open objects: where their members begin */
-    size_t depth = 0;
-    const char *at = f->value.ptr;
-    const char *end = at + f->value.len;
-    bool too_large;
-    while (at < end && !f->failed) {
-        switch (*at) {
-        case '"':
-            at = string_or_name(f, at, end);
-            continue;
-        case '{':
-            ensure(depth < JSON_TOLERANT_DEPTH);
-            first[depth++] = (uint32_t)f->names.len;
-            break;
-        case '}':
-            ensure(depth > 0);
-            flaws_close_object(f, first[--depth]);
-            break;
-        case 'N':
-        case 'I':
-        case '-':
-        case '0':
-        case '1':
-        case '2':
-        case '3':
-        case '4':
-        case '5':
-        case '6':
-        case '7':
-        case '8':
-        case '9':
-            f->found |= flaws_number(at, end, &at, &too_large);
-            f->too_large = f->too_large || too_large;
-            continue;
-        default:
-            break;
-        }
-        at++;
-    }
-    ensure(f->failed || depth == 0);
-}
-
 static void list_init(struct flaws_list *list)
 {
     list->ptr = list->room;
@@ -237,14 +175,13 @@ static void start(struct flaws *f)
 int flaws_find(struct flaws *f, struct slice text, struct err *e)
 {
     start(f);
-    int r = json_event_check(text, &f->value, e);
+    if (text.len > TEXT_MAX) {
+        return err_set(e, ERR_NO_MEMORY, "the text is larger than 4 GiB");
+    }
+    int r = flaws_check(f, text, e);
     if (r != 0) {
         return r;
     }
-    if (f->value.len > TEXT_MAX) {
-        return err_set(e, ERR_NO_MEMORY, "the text is larger than 4 GiB");
-    }
-    walk(f);
     if (f->failed) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the members of the text");
     }
@@ -258,17 +195,21 @@ bool flaws_are_harmful(const struct flaws *f)
     return (f->found & ~(unsigned)(JSON_FLAW_NUL | JSON_FLAW_NUMBER)) != 0 || f->too_large;
 }
 
-bool json_is_sound(struct slice value)
+int json_event_inspect(struct slice text, struct slice *value, bool *sound, struct err *e)
 {
     struct flaws f;
-    if (value.len > TEXT_MAX) {
-        return false;
+    *sound = false;
+    if (text.len > TEXT_MAX) {
+        return json_event_check(text, value, e);
     }
     start(&f);
-    f.value = value;
-    walk(&f);
+    int r = flaws_check(&f, text, e);
+    if (r == 0) {
+        *value = f.value;
+        *sound = !f.failed && !flaws_are_harmful(&f);
+    }
     flaws_free(&f);
-    return !f.failed && !flaws_are_harmful(&f);
+    return r;
 }
 
 void flaws_free(struct flaws *f)

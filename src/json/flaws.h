@@ -33,6 +33,10 @@ struct flaws {
 /* Checks text and looks at everything in it. ERR_INVALID_JSON, ERR_JSON_DEPTH, ERR_NO_MEMORY.
  * flaws_free in any case. */
 int flaws_find(struct flaws *f, struct slice text, struct err *e) MUST_CHECK;
+/* tolerant.c: json_event_check, which notes the flaws on its way. */
+int flaws_check(struct flaws *f, struct slice text, struct err *e) MUST_CHECK;
+/* From inside a checked string to behind it. *plain: it needs no mending or unescaping. */
+const char *flaws_string(struct flaws *f, const char *at, const char *end, bool *plain);
 /* Whether json_mend has to change the text. */
 bool flaws_are_harmful(const struct flaws *f);
 void flaws_free(struct flaws *f);

@@ -10,6 +10,7 @@
  * Answers: every fault of the text, with its place. Nothing stops the server or aborts. */
 #include "json/tolerant.h"
 
+#include "json/flaws.h"
 #include "json/scan.h"
 
 struct check {
@@ -20,6 +21,9 @@ struct check {
     bool non_finite;   /* NaN, Infinity and -Infinity are values */
     size_t depth;
     char closing[JSON_TOLERANT_DEPTH];
+    struct flaws *flaws; /* NULL: only the structure is checked */
+    bool plain;          /* with flaws: the last string is its own mended and unescaped form */
+    uint32_t first[JSON_TOLERANT_DEPTH]; /* of the open objects: where their names begin */
 };
 
 static const char *fault(struct check *c, const char *at, const char *words)
@@ -84,6 +88,13 @@ static const char *check_string_rest(struct check *c, const char *at)
 /* The same; a string of up to 15 bytes without escapes costs one look. */
 static inline const char *check_string(struct check *c, const char *at)
 {
+    if (c->flaws != NULL) {
+        at = scan_plain(at, c->end);
+        c->plain = at < c->end && *at == '"';
+        return c->plain                           ? at + 1
+               : check_string_rest(c, at) == NULL ? NULL
+                                                  : flaws_string(c->flaws, at, c->end, &c->plain);
+    }
 #ifdef SCAN_BLOCK
     if (c->end - at >= SCAN_BLOCK) {
         unsigned mask = scan_quote_mask(scan_load(at));
@@ -139,9 +150,15 @@ static inline const char *check_name(struct check *c, const char *at)
     if (at == c->end || *at != '"') {
         return fault(c, at, "a member name in quotes");
     }
+    const char *quote = at;
     at = check_string(c, at + 1);
     if (at == NULL) {
         return NULL;
+    }
+    if (c->flaws != NULL) {
+        uint64_t hash = flaws_name_hash(slice_of(quote + 1, (size_t)(at - quote) - 2), c->plain);
+        flaws_list_add(c->flaws, &c->flaws->names,
+                       hash << 32 | (uint64_t)(quote - c->flaws->value.ptr));
     }
     at = skip_space(at, c->end);
     if (at == c->end || *at != ':') {
@@ -152,6 +169,8 @@ static inline const char *check_name(struct check *c, const char *at)
 
 static const char *check_scalar(struct check *c, const char *at)
 {
+    const char *behind;
+    bool too_large;
     switch (*at) {
     case '"':
         return check_string(c, at + 1);
@@ -162,10 +181,16 @@ static const char *check_scalar(struct check *c, const char *at)
     case 'n':
         return check_word(c, at, SLICE("null"));
     default:
-        if (c->non_finite && scan_non_finite(at, c->end) != at) {
-            return scan_non_finite(at, c->end);
+        behind = c->non_finite ? scan_non_finite(at, c->end) : at;
+        if (behind == at) {
+            behind =
+                *at == '-' || scan_is_digit(*at) ? check_number(c, at) : fault(c, at, "a value");
         }
-        return *at == '-' || scan_is_digit(*at) ? check_number(c, at) : fault(c, at, "a value");
+        if (behind != NULL && c->flaws != NULL) {
+            c->flaws->found |= flaws_number(at, behind, &at, &too_large);
+            c->flaws->too_large |= too_large;
+        }
+        return behind;
     }
 }
 
@@ -184,6 +209,7 @@ static inline const char *check_open(struct check *c, const char *at, bool *empt
     if (*empty) {
         return at + 1;
     }
+    c->first[c->depth] = c->flaws != NULL ? (uint32_t)c->flaws->names.len : 0;
     c->closing[c->depth++] = closing;
     return closing == '}' ? check_name(c, at) : at;
 }
@@ -207,6 +233,9 @@ static inline const char *check_behind(struct check *c, const char *at)
         }
         at++;
         c->depth--;
+        if (c->flaws != NULL && closing == '}' && !c->flaws->failed) {
+            flaws_close_object(c->flaws, c->first[c->depth]);
+        }
     }
     return at;
 }
@@ -234,8 +263,8 @@ static const char *check_document(struct check *c, const char *at)
     return at;
 }
 
-SCAN_INLINE_CALLS static int check_text(struct slice text, bool non_finite, struct slice *value,
-                                        struct err *e)
+SCAN_INLINE_CALLS static int check_text(struct slice text, bool non_finite, struct flaws *flaws,
+                                        struct slice *value, struct err *e)
 {
     static const char nothing[1];
     const char *start = text.len == 0 ? nothing : text.ptr;
@@ -246,6 +275,10 @@ SCAN_INLINE_CALLS static int check_text(struct slice text, bool non_finite, stru
     c.depth = 0;
     const char *first = slice_starts(text, SLICE("\xEF\xBB\xBF")) ? start + 3 : start;
     first = scan_space(first, c.end);
+    c.flaws = flaws;
+    if (flaws != NULL) {
+        flaws->value = slice_of(first, (size_t)(c.end - first));
+    }
     const char *behind = check_document(&c, first);
     if (behind != NULL) {
         const char *rest = scan_space(behind, c.end);
@@ -268,10 +301,15 @@ SCAN_INLINE_CALLS static int check_text(struct slice text, bool non_finite, stru
 
 int json_tolerant_check(struct slice text, struct slice *value, struct err *e)
 {
-    return check_text(text, false, value, e);
+    return check_text(text, false, NULL, value, e);
 }
 
 int json_event_check(struct slice text, struct slice *value, struct err *e)
 {
-    return check_text(text, true, value, e);
+    return check_text(text, true, NULL, value, e);
+}
+
+int flaws_check(struct flaws *f, struct slice text, struct err *e)
+{
+    return check_text(text, true, f, &f->value, e);
 }

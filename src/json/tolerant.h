@@ -41,9 +41,10 @@ int json_event_check(struct slice text, struct slice *value, struct err *e) MUST
  * ERR_NO_MEMORY, also above 4 GiB of text). *flaws is 0 then. */
 int json_flaws(struct slice value, unsigned *flaws, struct err *e) MUST_CHECK;
 
-/* For a value that json_event_check has accepted: whether json_mend would leave it as it is. False
- * also when out of memory. */
-bool json_is_sound(struct slice value);
+/* json_event_check, which also says whether json_mend would leave the value as it is. *sound is
+ * false also when out of memory. */
+int json_event_inspect(struct slice text, struct slice *value, bool *sound,
+                       struct err *e) MUST_CHECK;
 
 /* Appends the value as JSON that every strict reader takes with the same meaning as far as there is
  * one: lone surrogates and invalid UTF-8 become U+FFFD, raw controls their escapes, of repeated

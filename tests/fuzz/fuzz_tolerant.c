@@ -90,7 +90,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     buf_clear(&twice);
     buf_clear(&form);
     int r = json_event_check(in, &value, &e);
+    struct slice inspected;
+    bool sound;
+    ensure(json_event_inspect(in, &inspected, &sound, NULL) == r);
     if (r != 0) {
+        ensure(!sound);
         ensure(r == ERR_INVALID_JSON || r == ERR_JSON_DEPTH);
         ensure(e.has_offset);
         ensure(e.offset <= size);
@@ -108,6 +112,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     ensure((r == 0) == ((flaws & ~(unsigned)JSON_FLAW_NUL) == 0));
     r = json_mend(value, &once, &e);
     ensure(r == 0);
+    ensure(inspected.ptr == value.ptr && inspected.len == value.len);
+    ensure(sound == slice_eq(value, buf_slice(&once)));
     ensure(flaws != 0 || slice_eq(value, buf_slice(&once)) || has_long_number(value));
     r = json_flaws(buf_slice(&once), &flaws, &e);
     ensure(r == 0);

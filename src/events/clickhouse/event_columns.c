@@ -80,6 +80,14 @@ static bool is_same_uuid(struct slice text, const struct uuid *uuid)
     return text.len == sizeof column && strncasecmp(text.ptr, column, sizeof column) == 0;
 }
 
+/* An offset that gave the event its time is the difference of two columns. */
+static bool is_used_offset(const struct queue_event *ev, struct slice value)
+{
+    uint64_t offset_ms;
+    return slice_eq(ev->time_note, SLICE("offset")) && json_u64(value, &offset_ms) &&
+           (uint64_t)ev->received_ms - (uint64_t)(ev->timestamp_us / 1000) == offset_ms;
+}
+
 bool event_columns_hold(const struct queue_event *ev, struct slice name, struct slice value)
 {
     struct slice text;
@@ -93,10 +101,15 @@ bool event_columns_hold(const struct queue_event *ev, struct slice name, struct 
         }
     }
     if (!is_string) {
-        return false;
+        return slice_eq(name, SLICE("offset")) && is_used_offset(ev, value);
     }
     if (slice_eq(name, SLICE("uuid"))) {
         return is_same_uuid(text, &ev->uuid);
+    }
+    /* A converted import has its time under both names, and no time as sent. */
+    if (!ev->has_timestamp_sent &&
+        (slice_eq(name, SLICE("timestamp")) || slice_eq(name, SLICE("received_at")))) {
+        return is_same_time(text, ev->timestamp_us);
     }
     if (slice_eq(name, SLICE("timestamp")) || slice_eq(name, SLICE("originalTimestamp"))) {
         return ev->has_timestamp_sent && is_same_time(text, ev->timestamp_sent_us);

@@ -3,6 +3,7 @@
  *
  * Invariant: no value of an accepted event is lost. If the text had to be repaired (json_mend), or
  * a member has no column, an unexpected type or a conflicting name, `raw` holds the whole event.
+ * An import's may have {} for the properties, if their column is an exact copy.
  * Top-level members that are null, {} or [] have no value. */
 #include "events/clickhouse/event_parts.h"
 
@@ -72,6 +73,9 @@ enum {
     PROPERTIES_SHIFT = 3,
     CONTEXT_SHIFT = PROPERTIES_SHIFT + 2 * NUMBER_BITS
 };
+
+/* The sign bit. With LAYOUT_RAW: `raw` has {} in the range of `properties`. */
+static constexpr int64_t LAYOUT_SHORT_RAW = INT64_MIN;
 
 struct reading {
     struct event_parts *parts;
@@ -394,6 +398,23 @@ static bool add_range(int64_t *layout, int shift, struct slice text, struct slic
     return true;
 }
 
+/* parts->properties is a piece of the text. */
+static int shorten_raw(struct event_parts *parts, struct slice text, struct err *e)
+{
+    struct buf *out = &parts->memory.raw;
+    size_t start = (size_t)(parts->properties.ptr - text.ptr);
+    buf_clear(out);
+    buf_put(out, text.ptr, start);
+    buf_put_cstr(out, "{}");
+    buf_put_slice(out, slice_from(text, start + parts->properties.len));
+    if (out->failed) {
+        event_parts_free(parts);
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to encode an event");
+    }
+    parts->raw = buf_slice(out);
+    return 0;
+}
+
 int event_parts_read(struct event_parts *parts, const struct queue_event *ev, struct err *e)
 {
     if ((ev->layout & LAYOUT_RANGES) == 0 ||
@@ -403,15 +424,21 @@ int event_parts_read(struct event_parts *parts, const struct queue_event *ev, st
     }
     parts->raw = (ev->layout & LAYOUT_RAW) != 0 ? ev->text : SLICE("");
     parts->damaged = false;
-    return 0;
+    bool is_short = (ev->layout & LAYOUT_SHORT_RAW) != 0 && parts->raw.len != 0 &&
+                    parts->properties.len > strlen("{}");
+    return is_short ? shorten_raw(parts, ev->text, e) : 0;
 }
 
-int event_parts_locate(struct event_parts *parts, struct queue_event *ev, bool checked,
-                       struct err *e)
+void event_parts_shorten_raw(struct queue_event *ev)
+{
+    ev->layout |= (ev->layout & LAYOUT_RAW) != 0 ? LAYOUT_SHORT_RAW : 0;
+}
+
+int event_parts_locate(struct event_parts *parts, struct queue_event *ev, bool sound, struct err *e)
 {
     struct slice value = ev->text;
-    bool sound = (checked || json_event_check(ev->text, &value, NULL) == 0) &&
-                 value.len == ev->text.len && json_is_sound(value);
+    sound = sound || (json_event_inspect(ev->text, &value, &sound, nullptr) == 0 && sound &&
+                      value.len == ev->text.len);
     ev->layout = sound ? LAYOUT_SOUND : 0;
     int r = parse(parts, ev, e);
     int64_t layout = LAYOUT_SOUND | LAYOUT_RANGES | (parts->raw.len != 0 ? LAYOUT_RAW : 0);

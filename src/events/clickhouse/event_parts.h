@@ -19,10 +19,12 @@ struct event_parts {
 /* Parses the text only as far as ev->layout requires. Fails only with ERR_NO_MEMORY. */
 int event_parts_read(struct event_parts *parts, const struct queue_event *ev,
                      struct err *e) MUST_CHECK;
-/* The same for a new event, which gets its layout. `checked`: the text is a value that
- * json_event_check has accepted. */
-int event_parts_locate(struct event_parts *parts, struct queue_event *ev, bool checked,
+/* The same for a new event, which gets its layout. `sound`: json_event_inspect has found
+ * that the text, or a value that contains it, needs no repair. */
+int event_parts_locate(struct event_parts *parts, struct queue_event *ev, bool sound,
                        struct err *e) MUST_CHECK;
+/* After event_parts_locate: `raw` will have {} for the properties, if their column is a copy. */
+void event_parts_shorten_raw(struct queue_event *ev);
 void event_parts_free(struct event_parts *parts);
 
 #endif

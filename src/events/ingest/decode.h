@@ -32,6 +32,7 @@ struct decode_request {
 
 struct decoded {
     struct slice json; /* points into the body or into `owned` */
+    bool is_sound;     /* set by the parser: no JSON value in it needs a repair */
     struct buf owned;
 };
 

@@ -75,17 +75,22 @@ static void read_members(struct row *row)
 static const char *read_object(struct row *row, struct slice line)
 {
     struct err why;
+    struct slice value = {};
+    bool is_sound;
+    int r = json_event_inspect(line, &value, &is_sound, &why);
 
-    if (!utf8_valid(line, NULL)) {
+    row->batch->decoded.is_sound &= is_sound;
+    if (!is_sound && !utf8_valid(line, NULL)) {
         return "the line is not valid UTF-8";
     }
-    if (json_event_check(line, &row->event->text, &why) != 0) {
+    if (r != 0) {
         buf_clear(row->scratch);
         buf_printf(row->scratch, "invalid JSON: %s", why.text);
         const char *reason = keep(row, buf_slice(row->scratch));
         return reason != NULL ? reason : "invalid JSON";
     }
-    if (json_type_of(row->event->text) != JSON_OBJECT) {
+    row->event->text = value;
+    if (json_type_of(value) != JSON_OBJECT) {
         return "the line is not a JSON object";
     }
     read_members(row);
@@ -285,6 +290,7 @@ int import_parse(struct capture_batch *b, struct slice lines, struct err *e)
     int r = 0;
 
     b->historical = true;
+    b->decoded.is_sound = true; /* until a line is not */
     for (uint32_t index = 0; r == 0 && lines.len > 0; index++) {
         const char *end = memchr(lines.ptr, '\n', lines.len);
         size_t len = end == NULL ? lines.len : (size_t)(end - lines.ptr) + 1;

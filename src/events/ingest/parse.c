@@ -1,6 +1,6 @@
 /* parse: from a request to a batch of parsed events, the same for every dialect.
  *
- *   head (query, Content-Encoding) -> decode.c -> mask.c -> json_event_check
+ *   head (query, Content-Encoding) -> decode.c -> mask.c -> json_event_inspect
  *   -> the dialect's parser -> finish.c
  *
  * small.c decides where a small body is parsed. A large one goes to a worker, which sees the batch
@@ -27,7 +27,7 @@
 static int check_json(struct capture_batch *b, struct slice *json)
 {
     struct slice text = b->decoded.json;
-    int r = json_event_check(text, json, &b->e);
+    int r = json_event_inspect(text, json, &b->decoded.is_sound, &b->e);
     if (r != ERR_INVALID_JSON || b->dialect == CAPTURE_NATIVE) {
         return r;
     }

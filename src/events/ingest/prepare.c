@@ -5,20 +5,28 @@
 #include "events/persons/person_rules.h"
 #include "store/queue/event_row.h"
 
+/* A rewritten text is a copy, so it is not in the body that the parser has inspected. */
+static bool is_known_sound(const struct decoded *body, struct slice text)
+{
+    return body->is_sound && (uintptr_t)text.ptr - (uintptr_t)body->json.ptr < body->json.len;
+}
+
 int capture_prepare(struct capture_batch *b, struct capture_event *events, size_t count,
                     struct err *e)
 {
-    /* Otherwise the texts are pieces of the body, which has been checked. */
-    bool rewritten = b->import || b->project->enrich || b->redacted;
     struct event_parts parts = {0};
     bool memory = true;
 
     b->arena.limit_bytes = 0; /* what follows is bounded by the size of the texts */
     for (struct capture_event *ev = events; memory && ev < events + count; ev++) {
         memory = ev->outcome != CAPTURE_STORED ||
-                 (event_parts_locate(&parts, &ev->ev, !rewritten, NULL) == 0 &&
+                 (event_parts_locate(&parts, &ev->ev, is_known_sound(&b->decoded, ev->ev.text),
+                                     NULL) == 0 &&
                   person_rules_prepare(&ev->ev, parts.properties, &b->arena, &ev->for_person) &&
                   event_row_pack(&ev->ev, &b->arena));
+        if (b->import) {
+            event_parts_shorten_raw(&ev->ev);
+        }
     }
     event_parts_free(&parts);
     return memory ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the events of a request");

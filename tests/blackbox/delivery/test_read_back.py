@@ -3,6 +3,7 @@
 Generated values are unique, so finding one in a row shows that it was kept. SEED=n repeats a run.
 """
 import contextlib
+import datetime
 import itertools
 import json
 import os
@@ -74,6 +75,9 @@ def leaves(value):
 
 def values_in_columns(row):
     found = set()
+    if row["time_note"] == "offset":
+        received, happened = (datetime.datetime.fromisoformat(row[name]) for name in ("received_at", "timestamp"))
+        found.add(str((received - happened) // datetime.timedelta(milliseconds=1)))
     for column, value in row.items():
         found |= leaves(value)
         if column in ("timestamp_sent", "sent_at") and value:

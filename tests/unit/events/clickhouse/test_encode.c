@@ -31,12 +31,12 @@ static struct queue_row row_of(const char *type, const char *text)
 }
 
 /* Returns the layout that intake gives the row, which must not change what is sent. */
-static int64_t expect_same_with_layout(const struct queue_row *row, bool checked)
+static int64_t expect_same_with_layout(const struct queue_row *row, bool sound)
 {
     struct queue_row located = *row;
     struct event_parts parts = {0};
     struct err e = {0};
-    assert_int_equal(event_parts_locate(&parts, &located.ev, checked, &e), 0);
+    assert_int_equal(event_parts_locate(&parts, &located.ev, sound, &e), 0);
     event_parts_free(&parts);
     for (enum rows_format format = ROWS_JSON; format <= ROWS_NATIVE; format++) {
         struct buf parsed = {0};
@@ -524,7 +524,7 @@ static void test_layout(void **state)
         buf_free(&text);
     }
     row = row_of("track", "{\"properties\":{\"a\":1,\"a\":2}}");
-    assert_int_equal(expect_same_with_layout(&row, true), 0);
+    assert_int_equal(expect_same_with_layout(&row, false), 0);
 }
 
 int main(void)
