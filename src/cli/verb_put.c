@@ -46,57 +46,85 @@ static bool take_metadata(struct tus_job *j, const struct arg_texts *options)
     return true;
 }
 
-static void report_unfinished(const struct tus_job *j, size_t missing, size_t count, bool saved)
+static void report_unfinished(const struct tus_job *j, size_t missing, size_t count, bool saved,
+                              bool all_listed)
 {
-    bool custom = saved && j->session_given != NULL;
+    bool custom = saved && all_listed && j->session_given != NULL;
 
     if (j->spool != NULL) {
         output_error(VERB, "until it is uploaded, standard input is kept in %s", j->spool);
     }
     output_error(VERB, "%zu of %zu files were not %s; %s%s%s", missing, count,
                  j->verified ? "verified" : "uploaded",
-                 saved ? "to finish, repeat this command or run: tallyman resume"
-                       : "nothing was saved for resume",
+                 !all_listed ? "to finish, repeat this command"
+                 : saved     ? "to finish, repeat this command or run: tallyman resume"
+                             : "nothing was saved for resume",
                  custom ? " --session " : "", custom ? j->session_given : "");
 }
 
-static int put_files(struct tus_job *j, struct client *c, struct slice files, size_t count)
+/* Returns how many of the files, sent or skipped, need nothing more. */
+static size_t send_files(struct tus_job *j, struct client *c, struct slice to_send, size_t count,
+                         struct put_skip *skip)
+{
+    struct buf later = {.limit = PUT_LIST_BYTES_MAX};
+
+    /* Upload everything before waiting, because a merged package may wait for the other files. */
+    bool defers = j->defer = j->verified && count > 1;
+    size_t done = put_each(j, c, to_send, &later, defers ? NULL : skip);
+    j->defer = j->denied = false;
+    done += put_each(j, c, buf_slice(&later), &later, skip);
+    buf_free(&later);
+    if (j->verified) {
+        put_skip_recheck(skip, j);
+    }
+    if (skip->stored > 0) {
+        output_error(VERB, "skipped %zu of %zu files, which were sent before and have not changed",
+                     skip->stored, count);
+    }
+    return done + skip->stored;
+}
+
+static int put_files(struct tus_job *j, struct client *c, struct slice files, size_t count,
+                     struct put_skip *skip)
 {
     struct tus_kept list = {.fd = -1};
-    struct buf later = {.limit = PUT_LIST_BYTES_MAX};
+    struct buf to_send = {.limit = PUT_LIST_BYTES_MAX};
     struct tus_session target;
     struct err e = {0};
     bool repeated = false;
     bool has_state = j->dir.len > 0 && tus_job_target(j, c, &target);
 
-    if (has_state && put_list_save(j->dir.ptr, &target, files, &list, &repeated, &e) != 0) {
+    if (put_skip_choose(skip, j, c, files, &to_send, &e) != 0) {
+        output_error(VERB, "%s", e.text);
+        buf_free(&to_send);
+        return EXIT_FAILED;
+    }
+    if (has_state && to_send.len > 0 &&
+        put_list_save(j->dir.ptr, &target, buf_slice(&to_send), &list, &repeated, &e) != 0) {
         output_error(VERB, "%s; this command cannot be resumed", e.text);
     }
-    /* Upload everything before waiting, because a merged package may wait for the other files. */
-    j->defer = j->verified && count > 1;
-    size_t done = put_each(j, c, files, &later);
-    j->defer = false;
-    done += put_each(j, c, buf_slice(&later), &later);
-    buf_free(&later);
+    j->resumable = j->denied;
+    size_t done = send_files(j, c, buf_slice(&to_send), count, skip);
+    buf_free(&to_send);
     if (!j->resumable && !repeated && j->spool == NULL && !interrupt_came()) {
         tus_session_remove(&list); /* a wrong project or path, which resume could never finish */
     }
-    bool saved = list.fd >= 0;
-    if (has_state && done == count) {
-        put_list_supersede(j->dir.ptr, &target, files);
+    bool saved = list.fd >= 0, skipped_all = skip->stored == skip->reported;
+    if (has_state && (done == count || (saved && skipped_all))) {
+        put_list_supersede(j->dir.ptr, &target, files, done == count);
     }
     tus_session_leave(&list);
     if (has_state) {
         (void)put_list_clean(j->dir.ptr);
     }
     if (done < count) {
-        report_unfinished(j, count - done, count, saved);
+        report_unfinished(j, count - done, count, saved, skipped_all);
     }
     return done < count ? EXIT_FAILED : EXIT_DONE;
 }
 
 /* Applies --filename, and replaces - with a copy of standard input. */
-static int put_one(struct tus_job *j, struct client *c, struct slice files)
+static int put_one(struct tus_job *j, struct client *c, struct slice files, struct put_skip *skip)
 {
     char spool[TUS_PATH_MAX];
     const char *path = "", *name = "";
@@ -113,33 +141,49 @@ static int put_one(struct tus_job *j, struct client *c, struct slice files)
                     ? put_input_spool(j->dir.ptr, c, &target, spool, &e)
                     : err_set(&e, ERR_USAGE, "standard input needs a writable --session DIR");
         if (r != 0) {
-            tus_job_fail(j, path, &e);
+            tus_job_fail(j, path, TUS_CODE_FILE, &e);
             return EXIT_FAILED;
         }
         path = j->spool = spool;
     }
     put_input_append(&entry, path, name);
-    int code = put_files(j, c, buf_slice(&entry), 1);
+    int code = put_files(j, c, buf_slice(&entry), 1, skip);
     j->spool = NULL;
     buf_free(&entry);
     return code;
 }
 
-static int put_operands(struct tus_job *j, struct client *c, const struct args *args)
+/* Last, so that it is not lost among the lines about the other files. */
+static void report_unreadable(const struct tus_job *j, struct slice unreadable)
 {
-    struct buf files = {.limit = PUT_LIST_BYTES_MAX};
+    struct err e = {0};
+    size_t count = 0;
+
+    for (const char *path, *message; put_input_next(&unreadable, &path, &message); count++) {
+        (void)err_set(&e, ERR_IO, "%s", message);
+        tus_job_fail(j, path, TUS_CODE_FILE, &e);
+    }
+    output_error(VERB, "%zu %s not be read, so no file below was sent", count,
+                 count == 1 ? "folder could" : "folders could");
+}
+
+static int put_operands(struct tus_job *j, struct client *c, const struct args *args,
+                        struct put_skip *skip)
+{
+    struct buf files = {.limit = PUT_LIST_BYTES_MAX}, unreadable = {.limit = PUT_LIST_BYTES_MAX};
     struct err e = {0};
     size_t count = 0, pipes = 0;
     int r = 0;
 
     for (unsigned i = 0; r == 0 && i < args->operand_count; i++) {
-        r = put_input_add(&files, args->operand[i], j->dir.len > 0 ? j->dir.ptr : "", &e);
+        r = put_input_add(&files, &unreadable, args->operand[i], j->dir.len > 0 ? j->dir.ptr : "",
+                          &e);
     }
     struct slice rest = buf_slice(&files);
     for (const char *path, *name; put_input_next(&rest, &path, &name); count++) {
         pipes += strcmp(path, "-") == 0;
     }
-    if (r == 0 && count == 0) {
+    if (r == 0 && count == 0 && unreadable.len == 0) {
         r = err_set(&e, ERR_NOT_FOUND, "%.200s: contains no files", args->operand[0]);
     } else if (r == 0 && count > 1 && (pipes > 0 || j->filename != NULL)) {
         r = err_set(&e, ERR_USAGE,
@@ -147,14 +191,19 @@ static int put_operands(struct tus_job *j, struct client *c, const struct args *
                               : "--filename: requires exactly one FILE");
     }
     int code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
-    if (r == 0) {
+    if (r != 0) {
+        output_error(VERB, "%s", e.text);
+    } else if (count > 0) {
         put_input_warn_of_same_names(buf_slice(&files), count);
         interrupt_catch();
-        code = count == 1 ? put_one(j, c, buf_slice(&files))
-                          : put_files(j, c, buf_slice(&files), count);
-    } else {
-        output_error(VERB, "%s", e.text);
+        code = count == 1 ? put_one(j, c, buf_slice(&files), skip)
+                          : put_files(j, c, buf_slice(&files), count, skip);
     }
+    if (r == 0 && unreadable.len > 0) {
+        report_unreadable(j, buf_slice(&unreadable));
+        code = EXIT_FAILED;
+    }
+    buf_free(&unreadable);
     buf_free(&files);
     return code;
 }
@@ -177,7 +226,10 @@ static int run(struct tus_job *j, const struct args *args)
         }
         output_error(VERB, "%s; an interrupted upload will restart from the beginning", e.text);
     }
-    int code = put_operands(j, c, args);
+    struct put_skip skip;
+    put_skip_begin(&skip, j, c, args->operand, args->operand_count);
+    int code = put_operands(j, c, args, &skip);
+    put_skip_free(&skip);
     client_close(c);
     return code;
 }
@@ -206,6 +258,7 @@ int verb_put(int argc, char **argv)
             "Uploads files and prints a receipt for each once the server has synced and verified "
             "it.\n"
             "A folder stands for all files below it, and - for standard input.\n"
+            "Repeating put on a folder sends only its new and changed files.\n"
             "Network and server failures are retried. If put is interrupted, repeat the command\n"
             "or run `tallyman resume`; accepted files are not sent again.\n",
         .more =
@@ -215,8 +268,9 @@ int verb_put(int argc, char **argv)
             "failed or stopped (continue with `resume`), gone (put the file again),\n"
             "refused (do not retry), file or session (see the message).\n"
             "If the server no longer has a partial upload, the file is sent from the beginning.\n"
-            "Unfinished uploads are recorded in $XDG_STATE_HOME/tallyman/uploads, or else in\n"
-            "~/.local/state/tallyman/uploads.\n",
+            "Unfinished uploads and the files of folders are recorded in\n"
+            "$XDG_STATE_HOME/tallyman/uploads, or else in ~/.local/state/tallyman/uploads.\n"
+            "To send a whole folder again, give a new --session.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = ARGS_OPERANDS_MAX,

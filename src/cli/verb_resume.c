@@ -92,7 +92,8 @@ static bool resume_listed(void *ctx, const struct tus_session *target, struct sl
     }
     struct client *c = tus_job_open_listed(r->job, target, files);
     r->job->listed = target;
-    bool done = c != NULL && put_each(r->job, c, files, NULL) == count;
+    r->job->denied = false;
+    bool done = c != NULL && put_each(r->job, c, files, NULL, NULL) == count;
     r->job->listed = NULL;
     client_close(c);
     return done;

@@ -20,6 +20,7 @@ struct flight {
     const struct tus_job *job;
     struct client *client;
     const char *path, *filename;
+    struct os_stat file;
     pthread_t thread;
     bool running;
     struct tus_attempt attempt;
@@ -64,14 +65,19 @@ static void *send_file(void *ctx)
 /* A file that is listed twice must find the session of its first upload. */
 static bool may_go_ahead(struct put_ahead *a, const char *path)
 {
-    struct os_stat st;
+    struct os_stat *st = &flight_at(a, a->count)->file;
 
+    if (os_stat(path, st) != 0 || !S_ISREG(st->mode) || st->size >= TUS_SMALL_BYTES) {
+        return false;
+    }
     for (unsigned i = 0; i < a->count; i++) {
-        if (strcmp(flight_at(a, i)->path, path) == 0) {
+        const struct os_stat *other = &flight_at(a, i)->file;
+
+        if (other->device == st->device && other->inode == st->inode) {
             return false;
         }
     }
-    return os_stat(path, &st) == 0 && S_ISREG(st.mode) && st.size < TUS_SMALL_BYTES;
+    return true;
 }
 
 static bool start(struct put_ahead *a, const char *path, const char *filename)
@@ -121,7 +127,8 @@ static struct tus_attempt *put_ahead_take(struct put_ahead *a, struct slice file
         a->window++;
     }
     /* The first file shows whether the server is there, and whether it wants a key. */
-    if (a->client->answered && a->window > 1 && a->refusals_known == 0 && !interrupt_came()) {
+    if (a->client->answered && a->window > 1 && a->refusals_known == 0 && !interrupt_came() &&
+        !a->job->denied) {
         fill_window(a, files);
     }
     if (a->count == 0) {
@@ -159,17 +166,21 @@ static void put_ahead_free(struct put_ahead *a)
     free(a);
 }
 
-size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct buf *later)
+size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct buf *later,
+                struct put_skip *skipped)
 {
     struct put_ahead *ahead = j->spool == NULL ? put_ahead_new(j, c) : NULL;
     struct slice rest = files;
-    size_t printed = 0;
+    size_t printed = 0, position = 0;
 
     for (const char *path, *name; put_input_next(&rest, &path, &name); files = rest) {
         struct tus_attempt *sent = put_ahead_take(ahead, files);
 
+        if (skipped != NULL) {
+            put_skip_report(skipped, j, c, position++);
+        }
         j->deferred = false;
-        if (sent == NULL && interrupt_came()) {
+        if (sent == NULL && (interrupt_came() || j->denied)) {
             tus_job_skip(j, j->spool != NULL ? "-" : path);
             continue;
         }
@@ -181,5 +192,8 @@ size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct 
         }
     }
     put_ahead_free(ahead);
+    if (skipped != NULL) {
+        put_skip_report(skipped, j, c, SIZE_MAX);
+    }
     return printed;
 }

@@ -8,10 +8,12 @@
 #ifndef CLIENT_PUT_AHEAD_H
 #define CLIENT_PUT_AHEAD_H
 
-#include "client/tus_job.h"
+#include "client/put_skip.h"
 
 /* Sends a list of put_input entries, and returns how many receipts were printed. With j->defer,
- * appends the accepted files to *later instead. */
-size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct buf *later);
+ * appends the accepted files to *later instead. The files of `skipped`, which may be NULL, are
+ * reported in between and not counted. */
+size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct buf *later,
+                struct put_skip *skipped);
 
 #endif

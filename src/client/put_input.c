@@ -1,4 +1,4 @@
-/* Folders are read completely before the first upload, so an unreadable one sends nothing. */
+/* Folders are read completely before the first upload, so that the list can be saved. */
 #include "client/put_input.h"
 
 #include <errno.h>
@@ -41,9 +41,9 @@ static bool is_same_file(const char *a, const char *b)
 }
 
 struct walk {
-    struct buf *files;
+    struct buf *files, *unreadable;
     const char *session_dir;
-    char path[TUS_PATH_MAX]; /* after a failure, where it happened */
+    char path[TUS_PATH_MAX];
     size_t root_len;
 };
 
@@ -58,6 +58,17 @@ static int collect_name(void *ctx, const char *name)
 static int compare_names(const void *a, const void *b)
 {
     return strcmp(*(const char *const *)a, *(const char *const *)b);
+}
+
+/* `failure` is 0 or a negative errno. An entry that has just been removed is not missed. */
+static void note_unreadable(struct walk *w, int failure)
+{
+    struct err e = {};
+
+    if (failure != 0 && failure != -ENOENT) {
+        (void)err_os(&e, failure, "list", w->path);
+        put_input_append(w->unreadable, w->path, e.text);
+    }
 }
 
 static int walk_folder(struct walk *w);
@@ -100,20 +111,25 @@ static int walk_folder(struct walk *w)
         qsort(sorted, count, sizeof *sorted, compare_names);
     }
     for (size_t i = 0; r == 0 && i < count && !w->files->failed; i++) {
-        r = (size_t)snprintf(w->path + len, room, "/%s", sorted[i]) < room ? walk_entry(w)
-                                                                           : -ENAMETOOLONG;
+        bool fits = (size_t)snprintf(w->path + len, room, "/%s", sorted[i]) < room;
+
+        note_unreadable(w, fits ? walk_entry(w) : -ENAMETOOLONG);
     }
+    w->path[len] = '\0';
     buf_free(&index);
     buf_free(&names);
     return r;
 }
 
-int put_input_add(struct buf *files, const char *operand, const char *session_dir, struct err *e)
+int put_input_add(struct buf *files, struct buf *unreadable, const char *operand,
+                  const char *session_dir, struct err *e)
 {
-    struct walk w = {.files = files, .session_dir = session_dir, .root_len = strlen(operand)};
+    struct walk w = {.files = files,
+                     .unreadable = unreadable,
+                     .session_dir = session_dir,
+                     .root_len = strlen(operand)};
     const char *slash = strrchr(operand, '/');
     struct os_stat st;
-    int r = 0;
 
     if (strcmp(operand, "-") == 0) {
         put_input_append(files, operand, "stdin");
@@ -124,12 +140,12 @@ int put_input_add(struct buf *files, const char *operand, const char *session_di
             w.root_len--;
         }
         (void)snprintf(w.path, sizeof w.path, "%.*s", (int)w.root_len, operand);
-        r = walk_folder(&w);
+        note_unreadable(&w, walk_folder(&w));
     }
-    if (files->failed) {
+    if (files->failed || unreadable->failed) {
         return err_set(e, ERR_NO_MEMORY, "there are too many files for one command");
     }
-    return r == 0 ? 0 : err_os(e, r, "list", w.path);
+    return 0;
 }
 
 void put_input_warn_of_same_names(struct slice files, size_t count)

@@ -10,9 +10,10 @@
 void put_input_append(struct buf *files, const char *path, const char *filename);
 bool put_input_next(struct slice *files, const char **path, const char **filename);
 /* Appends the operand, or for a folder every file below it, in name order and named by its path
- * within the folder. Skips session_dir, links to folders and special files. */
-int put_input_add(struct buf *files, const char *operand, const char *session_dir,
-                  struct err *e) MUST_CHECK;
+ * within the folder. Skips session_dir, links to folders and special files. For each folder that
+ * cannot be read, appends its path and a message to *unreadable, and goes on. */
+int put_input_add(struct buf *files, struct buf *unreadable, const char *operand,
+                  const char *session_dir, struct err *e) MUST_CHECK;
 /* Prints one warning if different files among the `count` entries have the same name. */
 void put_input_warn_of_same_names(struct slice files, size_t count);
 

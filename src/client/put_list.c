@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
+#include "client/put_records.h"
 #include "client/tus_job.h"
 #include "os/os.h"
 #include "term/output.h"
@@ -51,6 +52,13 @@ void put_mark_done(const char *dir, const struct tus_session *s, struct tus_kept
         (void)os_rename(kept->path, done_path(dir, s, path));
     }
     tus_session_remove(kept); /* removes nothing after a successful rename */
+}
+
+void put_forget(const char *dir, const struct tus_session *s)
+{
+    char path[TUS_PATH_MAX];
+
+    (void)os_unlink(done_path(dir, s, path));
 }
 
 void put_reopen_done(const char *dir, const struct tus_session *s, const char *session_path)
@@ -239,6 +247,32 @@ static bool resume_list(struct list *l, const char *dir, put_list_fn *visit, voi
     return visit_files(l, &changed, visit, ctx) && complete;
 }
 
+/* A `put` of the same folder may have another list. */
+static bool lock_folders(struct list *l, const char *dir, int *lock)
+{
+    const struct slice entries = l->rest;
+    struct put_folder folder;
+    struct buf keys = {};
+
+    while (list_next(l)) {
+        if (put_folder_of(&l->file, &folder) &&
+            (keys.len == 0 || strcmp(keys.ptr + keys.len - PUT_KEY_SIZE, folder.key) != 0)) {
+            buf_put(&keys, folder.key, PUT_KEY_SIZE);
+        }
+    }
+    l->rest = entries;
+    bool locked = put_folders_try_lock(dir, buf_slice(&keys), false, lock);
+    buf_free(&keys);
+    return locked;
+}
+
+static bool was_removed(const struct list *l)
+{
+    struct os_stat st;
+
+    return os_fstat(l->kept.fd, &st) == 0 && st.links == 0;
+}
+
 bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx)
 {
     struct keys lists = {.suffix = ".list"};
@@ -251,10 +285,12 @@ bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx)
     }
     for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
         const char *problem = NULL;
+        int lock = -1;
 
         if (!list_open(&l, dir, lists.text.ptr + at)) {
             problem = "cannot read this list of files; repeat the put command or remove the list";
-        } else if (os_flock(l.kept.fd, LOCK_EX | LOCK_NB) != 0) {
+        } else if (os_flock(l.kept.fd, LOCK_EX | LOCK_NB) != 0 || !lock_folders(&l, dir, &lock) ||
+                   was_removed(&l)) {
             problem = "another tallyman is working on it";
         } else if (!resume_list(&l, dir, visit, ctx)) {
             problem =
@@ -263,6 +299,9 @@ bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx)
         if (problem != NULL && l.kept.fd != -ENOENT) {
             output_error("resume", "%s: %s", l.kept.path, problem);
             ok = false;
+        }
+        if (lock >= 0) {
+            (void)os_close(lock);
         }
         list_close(&l);
     }
@@ -309,25 +348,57 @@ static bool is_gone(const struct list *l)
     return r == 0 ? !S_ISREG(st.mode) : r == -ENOENT || r == -ENOTDIR || r == -ELOOP;
 }
 
-static void supersede(struct list *l, const char *dir, const struct buf *sent)
+/* The command that may replace earlier lists. */
+struct successor {
+    const struct tus_session *target;
+    struct slice files;
+    bool succeeded;
+    struct buf keys; /* of its files, sorted; made when they are first needed */
+};
+
+static bool successor_has(struct successor *s, const struct tus_session *file)
+{
+    char key[PUT_KEY_SIZE];
+
+    if (s->files.len > 0) {
+        struct tus_session own = *s->target;
+
+        for (const char *path, *name; put_input_next(&s->files, &path, &name);) {
+            (void)tus_job_absolute(path, own.file); /* one that does not fit matches nothing */
+            (void)snprintf(own.filename, sizeof own.filename, "%s", name);
+            put_key(&own, key);
+            buf_put(&s->keys, key, sizeof key);
+        }
+        if (s->keys.len > 0) {
+            qsort(s->keys.ptr, s->keys.len / PUT_KEY_SIZE, PUT_KEY_SIZE, compare_keys);
+        }
+    }
+    put_key(file, key);
+    return s->keys.len > 0 && bsearch(key, s->keys.ptr, s->keys.len / PUT_KEY_SIZE, PUT_KEY_SIZE,
+                                      compare_keys) != NULL;
+}
+
+static void supersede(struct list *l, const char *dir, struct successor *s)
 {
     const struct slice entries = l->rest;
-    char key[PUT_KEY_SIZE];
-    bool shared = false;
+    bool takes_over = s->target->verified || !l->file.verified, shared = false;
 
+    if (os_flock(l->kept.fd, LOCK_SH | LOCK_NB) != 0) {
+        return;
+    }
     while (list_next(l)) {
-        if (!is_done(dir, &l->file) && !is_gone(l)) {
+        bool has = successor_has(s, &l->file), done = is_done(dir, &l->file);
+
+        if (!(has && takes_over) && !(s->succeeded ? done || is_gone(l) : done && is_gone(l))) {
             return;
         }
-        put_key(&l->file, key);
-        shared = shared || bsearch(key, sent->ptr, sent->len / PUT_KEY_SIZE, PUT_KEY_SIZE,
-                                   compare_keys) != NULL;
+        shared = shared || has;
     }
-    if (!shared || os_flock(l->kept.fd, LOCK_SH | LOCK_NB) != 0) {
+    if (!shared) {
         return;
     }
     for (l->rest = entries; list_next(l);) {
-        if (!is_done(dir, &l->file)) {
+        if (!is_done(dir, &l->file) && !successor_has(s, &l->file)) {
             output_error("put", "%s: is gone and was not uploaded; no longer waiting for it",
                          l->file.file);
         }
@@ -336,31 +407,59 @@ static void supersede(struct list *l, const char *dir, const struct buf *sent)
     (void)os_sync_dir(dir); /* if the list reappears, resume reports it */
 }
 
-void put_list_supersede(const char *dir, const struct tus_session *target, struct slice files)
+void put_list_supersede(const char *dir, const struct tus_session *target, struct slice files,
+                        bool succeeded)
 {
     struct keys lists = {.suffix = ".list"};
-    struct tus_session file = *target;
-    struct buf sent = {0};
-    char key[PUT_KEY_SIZE];
+    struct successor successor = {.target = target, .files = files, .succeeded = succeeded};
     struct list l;
 
-    for (const char *path, *name; put_input_next(&files, &path, &name);) {
-        (void)tus_job_absolute(path, file.file); /* it was sent, so it fits */
-        (void)snprintf(file.filename, sizeof file.filename, "%s", name);
-        put_key(&file, key);
-        buf_put(&sent, key, sizeof key);
-    }
-    if (sent.len > 0 && os_list(dir, collect_key, &lists) == 0) {
-        qsort(sent.ptr, sent.len / PUT_KEY_SIZE, PUT_KEY_SIZE, compare_keys);
-        for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
-            if (list_open(&l, dir, lists.text.ptr + at)) {
-                supersede(&l, dir, &sent);
-            }
-            list_close(&l);
+    (void)os_list(dir, collect_key, &lists); /* a list that is missed stays */
+    for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
+        if (list_open(&l, dir, lists.text.ptr + at)) {
+            supersede(&l, dir, &successor);
         }
+        list_close(&l);
     }
-    buf_free(&sent);
+    buf_free(&successor.keys);
     buf_free(&lists.text);
+}
+
+/* False if the KEY.done files must stay, because their records could not be written. */
+static bool record_done(const char *dir, const struct keys *done)
+{
+    char path[TUS_PATH_MAX];
+    struct put_records records;
+    struct tus_session s;
+    struct err e = {};
+
+    if (done->text.len == 0 || !put_records_exist(dir)) {
+        return true;
+    }
+    int r = put_records_open(&records, dir, &e);
+    if (r == 0) {
+        r = put_records_begin(&records, &e);
+        for (size_t at = 0; r == 0 && at < done->text.len; at += PUT_KEY_SIZE) {
+            (void)snprintf(path, sizeof path, "%s/%s.done", dir, done->text.ptr + at);
+            r = tus_session_peek(path, &s, &(struct err){}) == 0 ? put_records_add(&records, &s, &e)
+                                                                 : 0;
+        }
+        r = put_records_end(&records, r, &e);
+    }
+    put_records_close(&records);
+    if (r != 0) {
+        output_error("put", "warning: cannot update %s/folders.sqlite: %s", dir, e.text);
+    }
+    return r == 0 || r == ERR_CORRUPT;
+}
+
+void put_list_record(const char *dir)
+{
+    struct keys done = {.suffix = ".done"};
+
+    (void)os_list(dir, collect_key, &done); /* a KEY.done also keeps its file from being sent */
+    (void)record_done(dir, &done);
+    buf_free(&done.text);
 }
 
 /* Removes the partial uploads of files that changed and were then accepted. */
@@ -393,6 +492,7 @@ size_t put_list_clean(const char *dir)
     /* In this order, the list behind every KEY.done is seen even if another put starts now. */
     bool ok = os_list(dir, collect_key, &done) == 0 && os_list(dir, collect_key, &lists) == 0;
 
+    ok = record_done(dir, &done) && ok;
     remove_outdated_sessions(dir);
     for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
         if (list_open(&l, dir, lists.text.ptr + at)) {

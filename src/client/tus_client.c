@@ -2,7 +2,8 @@
  *
  * Create: POST; the answer names the upload. Waited out are 429, 503, what a server or a proxy in
  * trouble says (500, 502, 504, 423), and a lost connection: at worst an empty upload is left, which
- * expires, and nobody has its id.
+ * expires, and nobody has its id. An empty file is created without a length, which its PATCH
+ * declares, because the server would otherwise accept it before the client knows its id.
  *
  * Send: PATCH with all that is missing; after anything but a final answer HEAD, and on from the
  * offset that the server gives, which may be less than was sent: only what it says it holds counts.
@@ -31,6 +32,7 @@
 #include "term/interrupt.h"
 #include "term/output.h"
 #include "json/read.h"
+#include "json/writer.h"
 
 #define SIZE_CHECK_BYTES (32u << 20)
 #define NOTE_MS          1500 /* longer waits are announced */
@@ -290,8 +292,12 @@ static enum step send_rest(struct tus_upload *u, uint64_t offset, struct tus_ans
     char line[64];
     bool no_expect = u->no_expect > 0 || u->content->size < TUS_SMALL_BYTES;
     (void)snprintf(line, sizeof line, "Upload-Offset: %llu", (unsigned long long)offset);
-    const char *const headers[] = {TUS_HEADER, "Content-Type: application/offset+octet-stream",
-                                   line, no_expect ? "Expect:" : NULL, NULL};
+    const char *const headers[] = {TUS_HEADER,
+                                   "Content-Type: application/offset+octet-stream",
+                                   line,
+                                   no_expect ? "Expect:" : NULL,
+                                   u->content->size == 0 ? "Upload-Length: 0" : NULL,
+                                   NULL};
     const struct tus_request req = {.method = TUS_PATCH,
                                     .url = u->session.upload_url,
                                     .headers = headers,
@@ -337,7 +343,7 @@ static enum step judge_head(struct tus_upload *u, struct tus_answer *a, struct t
         describe(u, "HEAD", a);
         return worth_waiting(a) ? AGAIN : FAILED;
     }
-    if (!a->has_offset || !a->has_length || a->length != u->content->size ||
+    if (!a->has_offset || (a->has_length ? a->length : 0) != u->content->size ||
         a->offset > u->content->size) {
         (void)err_set(&u->err, ERR_REFUSED, "%.100s holds another upload under this id",
                       client_where(u->client));
@@ -559,16 +565,9 @@ static void put_metadata(struct buf *out, const struct tus_session *s)
     buf_put_char(out, '\0');
 }
 
-static enum step judge_created(struct tus_upload *u, const char *url, const struct tus_answer *a)
+/* A POST that has not succeeded. */
+static enum step judge_refused_post(struct tus_upload *u, const struct tus_answer *a)
 {
-    note_expiry(u, a);
-    /* An empty file is accepted at its creation, but its receipt may be withheld. */
-    if (a->status == 201 || (is_withheld(a) && a->location[0] != '\0')) {
-        bool good = tus_resolve(url, a->location, u->client->socket_path != NULL,
-                                u->session.upload_url, &u->err) == 0;
-        bool named = good && tus_object_id(u->session.upload_url, u->session.object_id);
-        return named ? ACCEPTED : FAILED;
-    }
     describe(u, "POST", a);
     u->rejected = a->status == 400 || a->status == 404 || a->status == 413;
     bool needs_key = slice_starts(buf_slice(&a->body), SLICE("ERR_UNAUTHORIZED:"));
@@ -581,7 +580,20 @@ static enum step judge_created(struct tus_upload *u, const char *url, const stru
         u->client->uploads_need_key = true;
         return AT_ONCE;
     }
+    u->denied = a->status == 401 || a->status == 403 ||
+                slice_starts(buf_slice(&a->body), SLICE("ERR_INVALID_PROJECT:"));
     return worth_waiting(a) ? AGAIN : FAILED;
+}
+
+static enum step judge_created(struct tus_upload *u, const char *url, const struct tus_answer *a)
+{
+    note_expiry(u, a);
+    if (a->status != 201) {
+        return judge_refused_post(u, a);
+    }
+    bool good = tus_resolve(url, a->location, u->client->socket_path != NULL, u->session.upload_url,
+                            &u->err) == 0;
+    return good && tus_object_id(u->session.upload_url, u->session.object_id) ? ACCEPTED : FAILED;
 }
 
 static enum step create_once(struct tus_upload *u, const char *url, const char *const *headers,
@@ -608,7 +620,9 @@ enum tus_end tus_create(struct tus_upload *u)
     if (metadata.failed || url.failed) {
         (void)err_set(&u->err, ERR_NO_MEMORY, "out of memory");
     } else {
-        const char *const headers[] = {TUS_HEADER, length, metadata.ptr, NULL};
+        const char *const headers[] = {
+            TUS_HEADER, u->session.size_bytes > 0 ? length : "Upload-Defer-Length: 1", metadata.ptr,
+            NULL};
         do {
             struct tus_answer answer;
             uint64_t started_ns = os_clock_mono_ns();
@@ -623,6 +637,63 @@ enum tus_end tus_create(struct tus_upload *u)
     u->offset = 0;
     u->tries = 0;
     u->failing_since_ns = 0;
+    return end_of(step);
+}
+
+/* ---- asking about many uploads ---- */
+
+static enum step ask_once(struct tus_upload *u, const struct tus_request *req, struct tus_answer *a)
+{
+    enum tus_outcome out = tus_exchange(u->client, req, a, &u->err);
+    if (out != TUS_ANSWERED) {
+        return without_answer(u, out);
+    }
+    if (a->status == 404 || a->status == 405) {
+        (void)err_set(&u->err, ERR_REFUSED,
+                      "%.100s returned %u to POST /files/receipts; upgrade the server, or send the "
+                      "whole folder again with a new --session",
+                      client_where(u->client), a->status);
+        return FAILED;
+    }
+    return a->status == 200 && a->body.len > 0 ? ACCEPTED : judge_refused_post(u, a);
+}
+
+enum tus_end tus_ask_receipts(struct tus_upload *u, const char *const *ids, size_t count,
+                              struct buf *response)
+{
+    static const char *const headers[] = {TUS_HEADER, "Content-Type: application/json",
+                                          "Expect:", nullptr};
+    char url[TUS_URL_MAX];
+    struct buf json = {};
+    enum step step = AT_ONCE;
+    (void)snprintf(url, sizeof url, "%s/files/receipts", u->client->base);
+    jw_object(&json, nullptr);
+    jw_cstr(&json, "project", u->session.project);
+    jw_array(&json, "object_ids");
+    for (size_t i = 0; i < count; i++) {
+        jw_cstr(&json, nullptr, ids[i]);
+    }
+    jw_end_array(&json);
+    jw_end_object(&json);
+    buf_put_char(&json, '\0');
+    if (json.failed) {
+        (void)err_set(&u->err, ERR_NO_MEMORY, "out of memory");
+        step = FAILED;
+    }
+    const struct tus_request req = {
+        .method = TUS_POST, .url = url, .headers = headers, .json = json.ptr};
+    while (step == AT_ONCE) {
+        struct tus_answer answer;
+        uint64_t started_ns = os_clock_mono_ns();
+        step = ask_once(u, &req, &answer);
+        step = step == AGAIN ? wait_again(u, started_ns, 0) : step;
+        if (step == ACCEPTED) {
+            *response = answer.body;
+            answer.body = (struct buf){};
+        }
+        tus_answer_free(&answer);
+    }
+    buf_free(&json);
     return end_of(step);
 }
 

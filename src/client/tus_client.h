@@ -15,6 +15,7 @@
 #include "base/err.h"
 #include "base/hash.h"
 #include "client/client.h"
+#include "os/file_stamp.h"
 
 #define TUS_CHECKSUM_PREFIX "blake3:"
 #define TUS_CHECKSUM_LEN    (sizeof TUS_CHECKSUM_PREFIX - 1 + BLAKE3_HEX_LEN)
@@ -32,6 +33,7 @@ struct tus_content {
     int fd; /* -1: closed */
     const char *name;
     uint64_t size, mtime_ms, inode;
+    char stamp[OS_FILE_STAMP_SIZE]; /* from before it was read */
     char checksum[TUS_CHECKSUM_LEN + 1];
 };
 
@@ -57,6 +59,7 @@ struct tus_session {
     char filename[TUS_FILENAME_MAX + 1]; /* "": none */
     char metadata[TUS_METADATA_MAX + 1]; /* further pairs of Upload-Metadata; "": none */
     char checksum[TUS_CHECKSUM_LEN + 1];
+    char stamp[OS_FILE_STAMP_SIZE]; /* of the file when it had that checksum; "": unknown */
     uint64_t size_bytes;
     bool verified; /* the receipt is withheld until the delivery is verified */
 };
@@ -112,6 +115,7 @@ struct tus_upload {
         expires[64]; /* until when the server keeps an unaccepted upload; "" when it says nothing */
     struct err err;  /* after every other end: why, for people */
     bool rejected;   /* tus_create failed because of the project or the file's size */
+    bool denied;     /* the same request would fail for any file, for its key or its project */
     bool deleted;    /* TUS_FAILED because the file was deleted on the server */
     /* private */
     uint64_t offset; /* the server has said that it holds these */
@@ -129,6 +133,10 @@ int tus_check_size(struct client *c, const char *name, uint64_t size, struct err
 /* Makes an upload on the server: fills upload_url and object_id of the session, whose other members
  * are set. TUS_ACCEPTED here means made. After a lost connection another one is made. */
 enum tus_end tus_create(struct tus_upload *u);
+/* Asks which of these uploads the session's project still has. After TUS_ACCEPTED, *response has
+ * the server's JSON. Uses only the client and the session's project. */
+enum tus_end tus_ask_receipts(struct tus_upload *u, const char *const *ids, size_t count,
+                              struct buf *response);
 /* Sends what the server does not have, and again after every interruption, until the receipt is
  * there, or for as long as the client's retry_s allows without progress. */
 enum tus_end tus_send(struct tus_upload *u);

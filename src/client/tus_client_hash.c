@@ -62,6 +62,9 @@ int tus_content_open(struct tus_content *c, const char *name, struct err *e)
     struct blake3 h;
     uint8_t digest[BLAKE3_LEN];
     *c = (struct tus_content){.fd = -1, .name = name};
+    struct os_file_stamp stamp;
+    (void)os_file_stamp(name, &stamp); /* without one, the file is read again next time */
+    memcpy(c->stamp, stamp.text, sizeof c->stamp);
     /* Non-blocking, so that a pipe without a writer is refused and not waited for. */
     int fd = os_open(name, O_RDONLY | O_NONBLOCK, 0);
     if (fd == -ENOENT && is_link(name)) {

@@ -104,7 +104,7 @@ static size_t on_body(char *p, size_t size, size_t n, void *ctx)
 {
     struct exchange *x = ctx;
     size_t len = size * n;
-    size_t room = ANSWER_BODY_MAX - x->answer->body.len;
+    size_t room = x->answer->body.limit - x->answer->body.len;
     buf_put(&x->answer->body, p, len < room ? len : room);
     x->taken += len;
     x->too_big = x->taken > ANSWER_BYTES_MAX;
@@ -186,8 +186,9 @@ static bool set_request(struct exchange *x, struct curl_slist *headers)
     } else if (req->method == TUS_OPTIONS) {
         ok = ok && OUTBOUND_SET(h, CUSTOMREQUEST, "OPTIONS");
     } else if (req->method == TUS_POST) {
-        ok = ok && OUTBOUND_SET(h, POST, 1L) && OUTBOUND_SET(h, POSTFIELDS, "") &&
-             OUTBOUND_SET(h, POSTFIELDSIZE_LARGE, (curl_off_t)0);
+        const char *body = req->json != NULL ? req->json : "";
+        ok = ok && OUTBOUND_SET(h, POST, 1L) && OUTBOUND_SET(h, POSTFIELDS, body) &&
+             OUTBOUND_SET(h, POSTFIELDSIZE_LARGE, (curl_off_t)strlen(body));
     } else if (req->method == TUS_PATCH) {
         ok = ok && OUTBOUND_SET(h, UPLOAD, 1L) && OUTBOUND_SET(h, CUSTOMREQUEST, "PATCH") &&
              OUTBOUND_SET(h, INFILESIZE_LARGE, (curl_off_t)(x->end - x->at)) &&
@@ -237,7 +238,7 @@ enum tus_outcome tus_exchange(struct client *c, const struct tus_request *req,
     struct curl_slist *headers = NULL;
     enum tus_outcome out = TUS_NO_MEMORY;
     *answer = (struct tus_answer){0};
-    buf_init(&answer->body, ANSWER_BODY_MAX);
+    buf_init(&answer->body, req->json != NULL ? ANSWER_BYTES_MAX : ANSWER_BODY_MAX);
     buf_init(&answer->receipt, 0); /* a header line; libcurl bounds them all together */
     if (req->content != NULL) {
         ensure(req->offset <= req->content->size);

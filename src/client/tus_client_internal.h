@@ -55,6 +55,7 @@ struct tus_request {
     const char *const *headers;        /* whole lines, NULL behind the last */
     const struct tus_content *content; /* of PATCH: everything from offset on is the body */
     uint64_t offset;
+    const char *json; /* of POST: its body, whose response may be long */
 };
 
 struct tus_answer {
@@ -66,7 +67,7 @@ struct tus_answer {
     uint64_t moved_ns; /* when a byte of it or of the file last moved, monotonic; 0: none did */
     char location[TUS_URL_MAX], expires[64];
     struct buf receipt; /* Artifact-Receipt, still base64 */
-    struct buf body;    /* its first 64 KiB */
+    struct buf body;    /* its first 64 KiB, or all of it after a request with `json` */
 };
 
 /* One try. *answer is to be freed in any case; e says why the outcome is not TUS_ANSWERED. */

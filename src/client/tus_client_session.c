@@ -108,6 +108,9 @@ static void put_session(struct buf *b, const struct tus_session *s)
     jw_uint(b, "size_bytes", s->size_bytes);
     put_text(b, "server", s->server);
     put_text(b, "file", s->file);
+    if (s->stamp[0] != '\0') {
+        put_text(b, "stamp", s->stamp);
+    }
     if (s->verified) {
         buf_put_cstr(b, ",\"verified\":true");
     }
@@ -224,6 +227,8 @@ static bool parse_session(struct slice object, struct tus_session *s)
             take_bytes(object, "filename", s->filename, sizeof s->filename)) &&
            (!json_member(object, SLICE("metadata"), &value) ||
             take_text(object, SLICE("metadata"), s->metadata, sizeof s->metadata)) &&
+           (!json_member(object, SLICE("stamp"), &value) ||
+            take_text(object, SLICE("stamp"), s->stamp, sizeof s->stamp)) &&
            take_text(object, SLICE("checksum"), s->checksum, sizeof s->checksum) &&
            slice_starts(slice_cstr(s->checksum), prefix) &&
            hex_decode(digest, slice_from(slice_cstr(s->checksum), prefix.len), BLAKE3_LEN) &&

@@ -22,11 +22,8 @@
 #include "os/os.h"
 #include "term/interrupt.h"
 #include "term/output.h"
+#include "json/read.h"
 #include "json/write.h"
-
-#define TUS_CODE_STOPPED "stopped"
-#define TUS_CODE_FILE    "file"    /* it cannot be read, or is not what it was */
-#define TUS_CODE_SESSION "session" /* the session cannot be used now */
 
 #define MADE_MAX 2 /* uploads made for one file in one run */
 
@@ -72,18 +69,18 @@ bool tus_job_absolute(const char *name, char out[TUS_PATH_MAX])
 
 /* ---- the end ---- */
 
-static bool print_receipt(const struct tus_job *j, const struct tus_upload *u)
+static bool print_receipt(const struct tus_job *j, const char *name, struct slice receipt)
 {
     struct buf line;
     buf_init(&line, 0);
     if (j->json) {
         buf_put_cstr(&line, "{\"file\":");
-        json_put_string(&line, slice_cstr(u->content->name));
+        json_put_string(&line, slice_cstr(name));
         buf_put_cstr(&line, ",\"receipt\":");
-        buf_put_slice(&line, buf_slice(&u->receipt));
+        buf_put_slice(&line, receipt);
         buf_put_char(&line, '}');
     } else {
-        buf_put_slice(&line, buf_slice(&u->receipt));
+        buf_put_slice(&line, receipt);
     }
     buf_put_char(&line, '\n');
     bool ok = !line.failed;
@@ -128,7 +125,12 @@ static void tell_failure(const struct tus_job *j, const char *file, const char *
 
 void tus_job_skip(const struct tus_job *j, const char *file)
 {
-    tell_failure(j, file, TUS_CODE_STOPPED, "not attempted: stopped by a signal", NULL, NULL);
+    if (interrupt_came()) {
+        tell_failure(j, file, TUS_CODE_STOPPED, "not attempted: stopped by a signal", NULL, NULL);
+    } else {
+        tell_failure(j, file, TUS_CODE_FAILED, "not attempted after an earlier failure", NULL,
+                     NULL);
+    }
 }
 
 void tus_job_refuse(const struct tus_job *j, const char *operand, const char *why)
@@ -171,7 +173,7 @@ static void print_hint(const struct tus_job *j, const struct tus_upload *u)
 }
 
 static const char *const codes[] = {[TUS_ACCEPTED] = "",
-                                    [TUS_FAILED] = "failed",
+                                    [TUS_FAILED] = TUS_CODE_FAILED,
                                     [TUS_GONE] = "gone",
                                     [TUS_REFUSED] = "refused",
                                     [TUS_STOPPED] = TUS_CODE_STOPPED};
@@ -187,7 +189,7 @@ static bool has_changed(const struct tus_upload *u)
     return (u->session.verified || !untouched) && tus_content_differs(u->session.file, c->checksum);
 }
 
-static void report_change(const struct tus_job *j, const char *name)
+void tus_job_report_change(const struct tus_job *j, const char *name)
 {
     static const char why[] = "the file changed after it was read, so the server has only its "
                               "earlier content; put it again";
@@ -202,12 +204,15 @@ static bool conclude(const struct tus_job *j, struct tus_upload *u, struct tus_k
     const char *verb = j->target.verb;
     const char *name = u->content->name;
     bool done = false;
+    if (end == TUS_ACCEPTED) {
+        u->expires[0] = '\0';
+    }
     if (end == TUS_ACCEPTED && u->session.verified) {
         end = tus_await_verified(u);
     }
     if (end == TUS_ACCEPTED && has_changed(u)) {
         if (!interrupt_came()) {
-            report_change(j, name);
+            tus_job_report_change(j, name);
             tus_session_remove(kept);
             return false;
         }
@@ -220,7 +225,7 @@ static bool conclude(const struct tus_job *j, struct tus_upload *u, struct tus_k
     }
     switch (end) {
     case TUS_ACCEPTED:
-        done = print_receipt(j, u);
+        done = print_receipt(j, name, buf_slice(&u->receipt));
         if (done && !j->json && !u->session.verified) {
             print_hint(j, u);
         }
@@ -399,6 +404,7 @@ static void send_file(const struct tus_job *j, struct tus_attempt *a)
     if (r == 0) {
         u->session.size_bytes = a->content.size;
         memcpy(u->session.checksum, a->content.checksum, sizeof a->content.checksum);
+        memcpy(u->session.stamp, a->content.stamp, sizeof a->content.stamp);
         send_content(j, a);
     }
 }
@@ -427,13 +433,35 @@ static bool report(struct tus_job *j, struct tus_attempt *a)
         return fail_file(j, name, a->code, &a->upload.err);
     }
     j->resumable = j->resumable || !a->upload.rejected;
+    j->denied = j->denied || a->upload.denied;
     j->deferred = j->defer && a->end == TUS_ACCEPTED && a->kept.fd >= 0;
     return j->deferred || conclude(j, &a->upload, &a->kept, a->end);
 }
 
-void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e)
+void tus_job_fail(const struct tus_job *j, const char *file, const char *code, const struct err *e)
 {
-    (void)fail_file(j, file, TUS_CODE_FILE, e);
+    (void)fail_file(j, file, code, e);
+}
+
+bool tus_job_report_stored(const struct tus_job *j, struct client *c, const char *file,
+                           struct slice receipt)
+{
+    if (!j->verified) {
+        return (!j->json && json_type_of(receipt) == JSON_NULL) || print_receipt(j, file, receipt);
+    }
+    struct tus_attempt a;
+    struct tus_session *s = &a.upload.session;
+    begin_attempt(&a, c, file, false);
+    s->verified = true;
+    (void)snprintf(s->file, sizeof s->file, "%s", file);
+    (void)json_member_text(receipt, SLICE("object_id"), s->object_id, sizeof s->object_id);
+    (void)json_member_text(receipt, SLICE("checksum"), a.content.checksum,
+                           sizeof a.content.checksum);
+    (void)snprintf(s->upload_url, sizeof s->upload_url, "/%s", s->object_id);
+    buf_put_slice(&a.upload.receipt, receipt);
+    bool done = !a.upload.receipt.failed && conclude(j, &a.upload, &a.kept, TUS_ACCEPTED);
+    tus_attempt_free(&a);
+    return done;
 }
 
 /* A file can also change after its receipt, while the command waits for the files behind it. */
@@ -449,7 +477,7 @@ static bool recheck_deferred(const struct tus_job *j, struct tus_session *s)
         (void)tus_job_absolute(file, s->file); /* it was sent, so it fits */
         (void)snprintf(s->filename, sizeof s->filename, "%s", filename);
         if (put_forget_if_changed(j->dir.ptr, s)) {
-            report_change(j, file);
+            tus_job_report_change(j, file);
             unchanged = false;
         }
     }

@@ -5,6 +5,11 @@
 #include "client/client.h"
 #include "client/tus_client.h"
 
+#define TUS_CODE_FAILED  "failed"
+#define TUS_CODE_STOPPED "stopped"
+#define TUS_CODE_FILE    "file"    /* it cannot be read, or is not what it was */
+#define TUS_CODE_SESSION "session" /* the session cannot be used now */
+
 struct tus_job {
     struct client_target target;    /* of resume: its data and url override the session's */
     const char *session_given;      /* --session, or NULL */
@@ -13,6 +18,7 @@ struct tus_job {
     bool verified;  /* put --verified */
     bool defer;     /* leave an accepted file's session for a second call to wait for and print */
     bool deferred;  /* the last file was left so */
+    bool denied;    /* the server would refuse every further file too */
     bool resumable; /* a file got further than a mistake in the command allows */
     const struct tus_session *listed; /* of resume: the target that the current list names */
     const char *spool;                /* the copy of standard input, if that is the file */
@@ -45,7 +51,7 @@ struct tus_attempt {
         OPTION_TEXT("token-file", &(j).target.token_file, "FILE",                                  \
                     "file with a key, if the project requires one (else TALLYMAN_TOKEN)"),         \
         OPTION_TEXT("session", &(j).session_given, "DIR",                                          \
-                    "records of unfinished uploads (default ~/.local/state/...)"),                 \
+                    "records of uploads and folders (default ~/.local/state/...)"),                \
         OPTION_SECONDS("timeout", &(j).target.timeout_s, "SECONDS", 1, 86400,                      \
                        "abort an attempt after this long without data (default 60)"),              \
         OPTION_SECONDS("retry", &(j).target.retry_s, "SECONDS", 0, 86400,                          \
@@ -67,7 +73,12 @@ bool tus_job_finish(struct tus_job *j, struct client *c, const char *file, struc
 /* Leaves the session for another attempt. */
 void tus_attempt_free(struct tus_attempt *a);
 /* Reports that the file failed before it could be sent. */
-void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e);
+void tus_job_fail(const struct tus_job *j, const char *file, const char *code, const struct err *e);
+void tus_job_report_change(const struct tus_job *j, const char *file);
+/* Prints the receipt of a file that an earlier command has stored, or with --json a null. With
+ * --verified, first waits for the file as for any other. False: the reason is on standard error. */
+bool tus_job_report_stored(const struct tus_job *j, struct client *c, const char *file,
+                           struct slice receipt);
 /* Connects to the server of a saved list. NULL after reporting each of the files as failed. */
 struct client *tus_job_open_listed(const struct tus_job *j, const struct tus_session *target,
                                    struct slice files);
@@ -76,7 +87,7 @@ bool tus_job_target(const struct tus_job *j, const struct client *c, struct tus_
 /* Goes on with the upload of a session. False: the reason is on standard error. */
 bool tus_job_resume(struct tus_job *j, const char *session);
 
-/* With --json: tells that the file was not tried because of a signal. */
+/* With --json: tells that the file was not tried, because of a signal or an earlier failure. */
 void tus_job_skip(const struct tus_job *j, const char *file);
 /* With --json: tells that there is no session for it. */
 void tus_job_refuse(const struct tus_job *j, const char *operand, const char *why);

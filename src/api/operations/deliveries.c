@@ -157,8 +157,10 @@ static const struct field input[] = {
     QUERY_FIELD(BOOL, "newest_first", "List the newest first", .optional = true),
     QUERY_FIELD(TEXT, "after", "next_after of the previous page", .optional = true),
     QUERY_FIELD(TEXT, "project", "Only this project", .optional = true),
-    QUERY_FIELD(TEXT, "name", "Only files whose name contains this, in any ASCII case", .max = 1024,
-                .optional = true),
+    QUERY_FIELD(TEXT, "name",
+                "Only files whose name contains these bytes, in any ASCII case. An accent has two "
+                "encodings, so search by an ASCII part",
+                .max = 1024, .optional = true),
     QUERY_FIELD(TEXT, "state", "Only one of " STATES, .optional = true),
     {0}};
 

@@ -264,6 +264,7 @@ static void on_receipt_note(void *ctx, struct http_request *req)
     X("/files", HTTP_POST, TUS, true, on_files, on_files_options, EXPOSE)                \
     X("/files/*", HTTP_GET | HTTP_PATCH | HTTP_POST | HTTP_DELETE, TUS, true, on_upload, \
       on_files_options, EXPOSE)                                                          \
+    X("/files/receipts", HTTP_POST, TUS, false, artifact_receipts, NULL, NULL)           \
     X("/api/v1/receipts/*", HTTP_GET, API, false, on_receipt, NULL, NULL)                \
     X("/api/v1/receipts/*/note", HTTP_GET, API, false, on_receipt_note, NULL, NULL)
 
@@ -276,17 +277,19 @@ size_t artifact_route_count(void)
 
 void artifact_routes(struct artifact *a, struct http_route *out)
 {
-#define X(p, m, s, takes, fn, options_fn, exposed)           \
-    *out++ = (struct http_route){.path = (p),                \
-                                 .methods = (m),             \
-                                 .auth = HTTP_AUTH_OPEN,     \
-                                 .shape = HTTP_SHAPE_##s,    \
-                                 .on_request = (fn),         \
-                                 .ctx = a,                   \
-                                 .slash_too = true,          \
-                                 .cors = true,               \
-                                 .expose = (exposed),        \
-                                 .on_options = (options_fn), \
+#define X(p, m, s, takes, fn, options_fn, exposed)                                               \
+    *out++ = (struct http_route){.path = (p),                                                    \
+                                 .methods = (m),                                                 \
+                                 .auth = HTTP_AUTH_OPEN,                                         \
+                                 .shape = HTTP_SHAPE_##s,                                        \
+                                 .on_request = (fn),                                             \
+                                 .ctx = a,                                                       \
+                                 .slash_too = true,                                              \
+                                 .cors = true,                                                   \
+                                 .expose = (exposed),                                            \
+                                 .on_options = (options_fn),                                     \
+                                 .body_max_bytes =                                               \
+                                     (m) == HTTP_POST && !(takes) ? RECEIPTS_BODY_BYTES_MAX : 0, \
                                  .takes_body = (takes)};
     ROUTES(X)
 #undef X

@@ -76,8 +76,8 @@ static int check_any_project(const struct artifact *a, struct http_request *req,
                : err_set(e, ERR_INVALID_PROJECT, "no project has a destination for files");
 }
 
-static int check_project(const struct artifact *a, struct http_request *req,
-                         const struct metadata *m, bool is_part, struct err *e)
+int artifact_check_project(const struct artifact *a, struct http_request *req,
+                           const struct metadata *m, bool is_part, struct err *e)
 {
     bool any = is_part && !m->has_project;
     int r = any ? 0 : metadata_project(m, e);
@@ -164,7 +164,7 @@ static int check(const struct artifact *a, struct http_request *req, const struc
     }
     if (r == 0) {
         c->project_in_url = take_project_from_url(req, m);
-        r = check_project(a, req, m, c->is_part, e);
+        r = artifact_check_project(a, req, m, c->is_part, e);
     }
     if (c->is_part && c->project_in_url) {
         m->project[0] = '\0'; /* the final request's metadata may still name another project */

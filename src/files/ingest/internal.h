@@ -143,9 +143,17 @@ void artifact_head(struct artifact *a, struct http_request *req, const char *id)
 void artifact_terminate(struct artifact *a, struct http_request *req, const char *id);
 void artifact_receipt(struct artifact *a, struct http_request *req, const char *id, bool as_note);
 
+/* Whether the request may create an upload in the project that *m names. */
+int artifact_check_project(const struct artifact *a, struct http_request *req,
+                           const struct metadata *m, bool is_part, struct err *e) MUST_CHECK;
+
 /* On the thread of a POST: room_take for the new upload and its copies, into op->promise. */
 int op_reserve(struct op *op, const struct upload_info *info, uint64_t bytes,
                struct err *e) MUST_CHECK;
+
+/* ---- receipts.c ---- */
+#define RECEIPTS_BODY_BYTES_MAX 65536
+void artifact_receipts(void *door, struct http_request *req);
 
 /* ---- concat.c: on the request's thread ---- */
 /* Creates and accepts the final upload that op->info describes, or finds it. Fills op->out. */

@@ -170,6 +170,10 @@ class FakeTus(Fake):
             upload.data += body
 
     def handle(self, request):
+        if request.path == "/files/receipts":
+            known = [self.uploads.get(name) for name in json.loads(request.body)["object_ids"]]
+            return Reply(200, {"files": [{"state": "accepted", "receipt": upload.receipt} if upload and upload.receipt
+                                         else {"state": "absent"} for upload in known]})
         if request.method == "POST":
             return self.create(request)
         name = request.path.rsplit("/", 1)[1]
@@ -185,12 +189,15 @@ class FakeTus(Fake):
         if not upload:
             return Reply(404, text("ERR_UPLOAD_NOT_FOUND"))
         if request.method == "HEAD":
-            return Reply(200, b"", [("Upload-Offset", len(upload.data)), ("Upload-Length", upload.length),
+            length = ("Upload-Defer-Length", 1) if upload.length is None else ("Upload-Length", upload.length)
+            return Reply(200, b"", [("Upload-Offset", len(upload.data)), length,
                                     ("Upload-Expires", self.expires), *self.receipt_header(upload)])
         assert request.method == "PATCH"
         assert request.headers["content-type"] == "application/offset+octet-stream"
         if int(request.headers["upload-offset"]) != len(upload.data):
             return Reply(409, text("ERR_MISMATCHED_OFFSET"), [("Upload-Offset", len(upload.data))])
+        if upload.length is None:
+            upload.length = int(request.headers["upload-length"])
         upload.data += request.body
         if len(upload.data) == upload.length:
             self.settle(name, upload)
@@ -205,7 +212,10 @@ class FakeTus(Fake):
             key, _, value = pair.partition(" ")
             metadata[key] = base64.b64decode(value, validate=True)
         name = next(self.ids)
-        self.uploads[name] = Upload(int(request.headers["upload-length"]), metadata)
+        length = None if "upload-defer-length" in request.headers else int(request.headers["upload-length"])
+        self.uploads[name] = Upload(length, metadata)
+        if length == 0:
+            self.settle(name, self.uploads[name])
         return Reply(201, b"", [("Location", self.location.format(id=name)), ("Upload-Expires", self.expires)])
 
     def settle(self, name, upload):

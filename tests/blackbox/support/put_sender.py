@@ -36,7 +36,8 @@ class Sender:
                                 stdin=subprocess.DEVNULL)
 
     def left(self):
-        return sorted(self.sessions.glob("*")) if self.sessions.exists() else []
+        """Everything but the lasting records of folders."""
+        return sorted(set(self.sessions.glob("*")) - set(self.sessions.glob("folders.*")))
 
     def partial(self):
         return sorted(self.sessions.glob("*.json"))

@@ -325,7 +325,8 @@ def test_verified_withholds_receipts_until_delivery(sender, server, workdir):
             assert b"its delivery is pending; waiting, because deliveries are paused" in process.stderr.readline()
         finally:
             process.terminate()
-        assert process.communicate(timeout=HANG_SECONDS)[0] == b"" and process.returncode == 1
+        printed, message = process.communicate(timeout=HANG_SECONDS)
+    assert (printed, process.returncode) == (b"", 1) and b"partial upload" not in message
     assert len(sender.partial()) == 2
     with sender.start("resume") as process:
         try:
