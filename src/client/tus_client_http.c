@@ -250,8 +250,9 @@ enum tus_outcome tus_exchange(struct client *c, const struct tus_request *req,
     for (const char *const *line = req->headers; ok && *line != NULL; line++) {
         ok = outbound_add_header(&headers, *line);
     }
-    if (ok && req->method == TUS_POST && c->uploads_need_key) {
-        ok = outbound_add_header(&headers, c->authorization.ptr);
+    if (ok && req->method == TUS_POST && c->authorization.len > 0) {
+        ok = outbound_add_header(&headers, c->uploads_need_key ? c->authorization.ptr
+                                                               : "Tallyman-Has-Key: 1");
     }
     if (ok && set_request(&x, headers)) {
         out = judge(&x, curl_easy_perform(c->curl));

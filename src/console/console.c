@@ -48,6 +48,7 @@
     X(pipelines, js) \
     X(problems, js) \
     X(project_files, js) \
+    X(upload_examples, js) \
     X(project_list, js) \
     X(project_tabs, js) \
     X(project_visitors, js) \

@@ -7,6 +7,7 @@
 #include "base/ensure.h"
 #include "events/parts/guard.h"
 #include "events/parts/inventory.h"
+#include "files/ingest/refused.h"
 #include "files/package/backlog.h"
 #include "store/pipelines/pipelines.h"
 #include "store/queue/quarantine.h"
@@ -14,6 +15,7 @@
 
 static void put_files(struct call *call, const char *project)
 {
+    const struct refused_uploads refused = refused_uploads_of(call->project);
     struct backlog files;
 
     if (backlog_read(call->m->data, project, &files, &(struct err){0}) != 0) {
@@ -26,6 +28,9 @@ static void put_files(struct call *call, const char *project)
     jw_uint(call->out, "late", files.late);
     jw_uint(call->out, "parked", files.parked);
     jw_time(call->out, "oldest_accepted_at", files.oldest_accepted_at * 1000);
+    jw_uint(call->out, "refused", refused.count);
+    jw_time(call->out, "last_refused_at", (int64_t)refused.latest_ms);
+    jw_cstr(call->out, "last_refusal", refused.count > 0 ? refused.reason : nullptr);
     jw_end_object(call->out);
 }
 
@@ -136,7 +141,8 @@ static int read_status(struct call *call, struct err *e)
 static const struct field output[] = {
     FIELD(TEXT, "project", "The project's id"),
     DELIVERY_FIELD,
-    FIELD(OBJECT, "files", "Undelivered files; needs deliveries:read or artifacts:read",
+    FIELD(OBJECT, "files",
+          "Undelivered files and refused uploads; needs deliveries:read or artifacts:read",
           .optional = true),
     FIELD(OBJECT, "pipelines", "Webhooks and exports by state; needs project:manage",
           .optional = true),

@@ -17,6 +17,7 @@ import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { bytes, count } from './format.js';
 import { bucketFields } from './pipeline_forms.js';
+import { uploadCard } from './upload_examples.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -34,6 +35,14 @@ const LOCATION = {
   credentials_file: null,
   path_style: null,
 };
+
+const PLACE = ['sink', 'directory', 'endpoint', 'bucket'];
+
+/** @param {Json} effect */
+const describeMove = ({ files_following: following, files_staying: staying }) =>
+  `${count(following, 'waiting file')} will go to the new destination, and ` +
+  `${count(staying, 'delivered file')} will stay behind. To have those there too, copy them with ` +
+  'a tool such as rclone. Save again to confirm.';
 
 /** @param {string} sink @param {Json} current */
 function sinkFields(sink, current) {
@@ -55,13 +64,14 @@ function sinkFields(sink, current) {
 
 /** @param {Json} project @param {(project: Json) => void} saved */
 function editDestination({ id, artifacts }, saved) {
-  const current = artifacts ?? { require_key: true };
+  const current = artifacts ?? { require_key: true, require_checksum: true };
   const specific = div('stack', sinkFields(current.sink ?? 'directory', current));
   const sink = select(Object.entries(SINKS), current.sink, (value) =>
     replace(specific, sinkFields(value, current)),
   );
   /** @type {string | undefined} */
   let confirmedRetention = current.retention;
+  let confirmedPlace = '';
   /** @param {FormData} data */
   async function action(data) {
     /** @type {Json} */
@@ -73,6 +83,7 @@ function editDestination({ id, artifacts }, saved) {
       sink: sink.value,
       path_style: data.has('path_style') || null,
       require_key: data.has('require_key'),
+      require_checksum: data.has('require_checksum'),
     };
     // Some settings need more rights than others, so only changes are sent.
     const changes = Object.fromEntries(
@@ -81,6 +92,12 @@ function editDestination({ id, artifacts }, saved) {
     /** @param {Json} [extra] */
     const update = (extra) =>
       api(projectPath(id), { method: 'PATCH', body: { artifacts: changes, ...extra } });
+    const place = JSON.stringify(PLACE.map((name) => changes[name]));
+    if (artifacts && PLACE.some((name) => name in changes) && place !== confirmedPlace) {
+      const { destination_effect: effect } = await update({ dry_run: true });
+      confirmedPlace = place;
+      if (effect?.files_staying) throw new Error(describeMove(effect));
+    }
     if (changes.retention && changes.retention !== confirmedRetention) {
       const { retention_effect: effect } = await update({ dry_run: true });
       confirmedRetention = changes.retention;
@@ -115,14 +132,19 @@ function editDestination({ id, artifacts }, saved) {
       'require_key',
       current.require_key,
     ),
+    checkbox(
+      'Uploads must declare a BLAKE3 checksum, which most tus clients cannot',
+      'require_checksum',
+      current.require_checksum,
+    ),
     artifacts &&
-      h('p', { class: 'muted' }, 'Files that are already delivered stay where they are.'),
+      h('p', { class: 'muted' }, 'Waiting files follow to a new directory or bucket. Delivered files stay where they are.'),
   );
 }
 
 /** @param {Json} project */
 export function destinationCard(project) {
-  const region = div('');
+  const region = div('stack');
   /** @param {Json} current */
   function show(current) {
     const { artifacts } = current;
@@ -147,10 +169,12 @@ export function destinationCard(project) {
                   ? `Kept for ${artifacts.retention} after verification`
                   : 'Kept',
                 Uploads: artifacts.require_key ? 'Need a key' : 'Need no key',
+                Checksum: artifacts.require_checksum ? 'Required' : 'Optional',
               }),
             )
           : empty('No destination', 'Set one to accept files for this project.'),
       ),
+      artifacts && uploadCard(current),
     );
   }
   show(project);

@@ -288,7 +288,7 @@ const deliveries = (signal, filter) =>
         ? empty('No matching files', 'Try another name or state.')
         : empty(
             'No files yet',
-            'Upload one with `tallyman put FILE --project ID`, or with any tus client.',
+            'A project’s Files tab, under Manage, shows how to upload one.',
           ),
   });
 

@@ -10,7 +10,7 @@ import { projectStatus } from './reports.js';
 /** @typedef {import('./api.js').Json} Json */
 
 /** @param {Json} files Of a project's status. */
-const figures = ({ waiting, waiting_bytes: size, parked, oldest_accepted_at: oldest }) =>
+const figures = ({ waiting, waiting_bytes: size, parked, oldest_accepted_at: oldest, refused }) =>
   stats(
     [
       'In delivery',
@@ -18,7 +18,12 @@ const figures = ({ waiting, waiting_bytes: size, parked, oldest_accepted_at: old
       oldest ? `${bytes(size)}; oldest arrived ${relative(oldest)}` : 'Nothing is in delivery',
     ],
     ['Parked', number(parked), 'Not retried automatically'],
+    ['Refused uploads', number(refused), 'Since the server started'],
   );
+
+/** @param {Json} files */
+const latestRefusal = ({ last_refusal: reason, last_refused_at: at }) =>
+  reason && h('p', { class: 'muted' }, `Last refused ${relative(at)}: ${reason}`);
 
 /** The server's own problems, such as a pause, hold up every project. @param {AbortSignal} signal */
 async function serverProblems(signal) {
@@ -45,5 +50,5 @@ export const waitingFiles = (signal, project) =>
       projectStatus(project, current),
       serverProblems(current),
     ]);
-    return [problemList([...general, ...problems].filter(concernsFiles)), files && figures(files)];
+    return [problemList([...general, ...problems].filter(concernsFiles)), files && [figures(files), latestRefusal(files)]];
   });

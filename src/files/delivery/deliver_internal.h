@@ -10,6 +10,7 @@
 #include "files/ledger/ledger.h"
 #include "files/package/delivery_index.h"
 #include "files/package/package_build.h"
+#include "files/package/replan.h"
 #include "files/package/retention.h"
 #include "files/target/artifact.h"
 
@@ -102,6 +103,11 @@ struct deliver_retention {
     struct local_copy_cursor cursor;
 };
 
+struct deliver_follow {
+    bool active; /* a pass is under way */
+    struct replan_cursor cursor;
+};
+
 struct deliver {
     const struct deliver_options *options;
     int lock_fd;
@@ -132,6 +138,7 @@ struct deliver {
     struct archiver *archiver;
     struct deliver_doubt doubt;
     struct deliver_retention retention;
+    struct deliver_follow follow;
     struct deliver_slot *slot[DELIVER_SLOTS_MAX]; /* NULL: never needed */
     struct upload_info info;                      /* large; of one scan step */
 };
@@ -195,6 +202,12 @@ int deliver_requests(struct deliver *d, struct err *e) MUST_CHECK;
 int deliver_delete(struct deliver *d, const char *object_id, const char *request_path,
                    uint64_t until_ns, struct err *e) MUST_CHECK;
 
+/* deliver_follow.c */
+void deliver_follow_begin(struct deliver *d);
+int deliver_follow_step(struct deliver *d, struct err *e) MUST_CHECK;
+/* True if the package was queued for its project's new destination instead. */
+bool deliver_follow_before_send(struct deliver *d, const struct delivery_work *work);
+
 /* deliver_replan.c */
 enum deliver_replan_result {
     DELIVER_REPLAN_DONE,  /* replaced, or there was nothing to replace */
@@ -203,6 +216,8 @@ enum deliver_replan_result {
 };
 /* Gives the artifact's package the project's current settings, unless it has been sent. */
 enum deliver_replan_result deliver_replan(struct deliver *d, const char *object_id);
+/* The same for a package whose attempt the caller has yet to begin. True if its plan was replaced. */
+bool deliver_replan_own(struct deliver *d, const char *package_id);
 /* True if the project's current settings would give the package another plan. */
 bool deliver_plan_outdated(struct deliver *d, const struct delivery_work *work);
 /* Ends the project's hold if an outdated plan caused it. */

@@ -143,7 +143,7 @@ static int begin(struct deliver_slot *s, struct err *e)
     ensure(s->step != NULL);
     if (s->lane == DELIVERY_LANE_SEND) {
         r = given_up_cancel_transfer(s->d->index, s->d->options->data, s->work.package_id, e);
-        if (r != 0) {
+        if (r != 0 || deliver_follow_before_send(s->d, &s->work)) {
             s->d->news = s->d->choose_now = true;
             over(s);
             return r < 0 ? r : 0;
@@ -270,6 +270,7 @@ static void wait_for_work(struct deliver *d)
     wait_ms = until(wait_ms, d->scan_due_ns, now_ns);
     wait_ms = until(wait_ms, d->request_due_ns, now_ns);
     wait_ms = until(wait_ms, d->retention.due_ns, now_ns);
+    wait_ms = d->follow.active && !d->paused ? 0 : wait_ms;
     ensure(wait_ms >= 0);
     ensure(wait_ms <= WAIT_MS_MAX + 1);
     (void)os_epoll_wait(d->wait_ep, &event, 1, (int)wait_ms);
@@ -287,6 +288,9 @@ int deliver_turn(struct deliver *d, struct err *e)
     }
     if (r == 0 && !deliver_stopping(d)) {
         r = deliver_between(d, e);
+    }
+    if (r == 0 && !deliver_stopping(d)) {
+        r = deliver_follow_step(d, e);
     }
     if (r == 0 && !deliver_stopping(d)) {
         deliver_remove_archived(d);

@@ -64,7 +64,8 @@ static bool may_still_appear(const struct deliver *d, const struct replan_candid
                (int64_t)d->options->endpoints.answer_ms;
 }
 
-enum deliver_replan_result deliver_replan(struct deliver *d, const char *object_id)
+static enum deliver_replan_result replan(struct deliver *d, const char *object_id, bool is_own,
+                                         bool *replaced)
 {
     struct replan_candidate package;
     struct delivery_plan plan;
@@ -77,7 +78,7 @@ enum deliver_replan_result deliver_replan(struct deliver *d, const char *object_
     if (r == 0 || r == ERR_CORRUPT) {
         return DELIVER_REPLAN_DONE; /* the retry itself reports a damaged index */
     }
-    if (r > 0 && (package.in_progress || may_still_appear(d, &package))) {
+    if (r > 0 && ((package.in_progress && !is_own) || may_still_appear(d, &package))) {
         return DELIVER_REPLAN_WAIT;
     }
     if (r > 0) {
@@ -92,5 +93,19 @@ enum deliver_replan_result deliver_replan(struct deliver *d, const char *object_
     }
     log_line(LOG_INFO, "deliver", "%.*s now uses the current settings of project %s",
              DELIVER_SHORT_ID, delivery_plan_label(&plan), plan.project);
+    *replaced = true;
     return DELIVER_REPLAN_DONE;
+}
+
+enum deliver_replan_result deliver_replan(struct deliver *d, const char *object_id)
+{
+    return replan(d, object_id, false, &(bool){});
+}
+
+bool deliver_replan_own(struct deliver *d, const char *package_id)
+{
+    bool replaced = false;
+
+    (void)replan(d, package_id, true, &replaced);
+    return replaced;
 }

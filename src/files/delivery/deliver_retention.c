@@ -34,7 +34,7 @@ static int add_to_checksum(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return 0;
 }
 
-/* Starts a pass over all projects if any setting has changed. */
+/* Starts a pass over all projects, and one over the waiting packages, if any setting has changed. */
 static int poll_settings(struct deliver *d, struct err *e)
 {
     struct deliver_retention *state = &d->retention;
@@ -52,6 +52,7 @@ static int poll_settings(struct deliver *d, struct err *e)
     }
     state->settings = checksum;
     state->current = true;
+    deliver_follow_begin(d);
     return purge_schedule_projects(d->index, &state->queue, e);
 }
 

@@ -22,6 +22,12 @@ void outcome_fail(struct outcome *out, int code, const char *text)
     (void)snprintf(out->text, sizeof out->text, "%s", text);
 }
 
+bool outcome_is_refusal(const struct outcome *out)
+{
+    return out->code == ERR_LOW_SPACE || out->code == ERR_MAX_SIZE_EXCEEDED ||
+           out->code == ERR_CHECKSUM_MISMATCH;
+}
+
 void outcome_low_space(struct outcome *out, const char *text)
 {
     outcome_fail(out, ERR_LOW_SPACE, text);

@@ -10,6 +10,7 @@
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "files/ingest/internal.h"
+#include "files/ingest/refused.h"
 #include "os/os.h"
 
 static void refuse_offset(struct op *op, uint64_t offset, const char *text)
@@ -186,6 +187,12 @@ static void append_work(void *ctx, struct http_body *body)
 static void append_done(void *ctx, struct http_request *req)
 {
     struct op *op = ctx;
+    const struct project *p = outcome_is_refusal(&op->out) && op->a->control != NULL
+                                  ? control_project(op->a->control, slice_cstr(op->info.project))
+                                  : NULL;
+    if (p != NULL) {
+        refused_uploads_add(p->id, op->out.text);
+    }
     answer_tus(req, &op->out, 204);
 }
 

@@ -156,6 +156,9 @@ static int admit(struct artifact *a, struct http_request *req, struct tus_head *
     /* What only asks writes nothing, and what removes makes space. */
     bool writes = *method != HTTP_HEAD && *method != HTTP_GET && *method != HTTP_DELETE;
     if (writes && space_check(a, &out) != 0) {
+        if (*method == HTTP_POST) {
+            artifact_count_refusal(a, req, h, out.text);
+        }
         answer_tus(req, &out, 0);
         return ERR_LOW_SPACE;
     }

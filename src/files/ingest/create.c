@@ -16,6 +16,7 @@
 #include "base/metrics.h"
 #include "base/problem.h"
 #include "files/ingest/internal.h"
+#include "files/ingest/refused.h"
 #include "os/os.h"
 #include "store/refusals.h"
 
@@ -148,6 +149,22 @@ static bool take_project_from_url(struct http_request *req, struct metadata *m)
         }
     }
     return false;
+}
+
+void artifact_count_refusal(const struct artifact *a, struct http_request *req,
+                            const struct tus_head *h, const char *reason)
+{
+    struct metadata m = {};
+
+    if (metadata_parse(h->metadata, &m, &(struct err){}) != 0 && m.project[0] == '\0') {
+        m.has_project = false;
+    }
+    (void)take_project_from_url(req, &m);
+    const struct project *p =
+        a->control != NULL ? control_project(a->control, slice_cstr(m.project)) : NULL;
+    if (p != NULL) {
+        refused_uploads_add(p->id, reason);
+    }
 }
 
 /* All that can be refused before there is an upload. */
@@ -337,6 +354,9 @@ static void create_done(void *ctx, struct http_request *req)
         }
         buf_free(&b);
     }
+    if (op->project != PROJECT_NONE && outcome_is_refusal(&op->out)) {
+        refused_uploads_add(op->project, op->out.text);
+    }
     answer_tus(req, &op->out, 201);
 }
 
@@ -361,6 +381,11 @@ void artifact_create(struct artifact *a, struct http_request *req, const struct 
     struct creation c = {0};
     struct err e = {0};
     if (check(a, req, h, &c, &e) != 0) {
+        /* `put` sends its key only once the server has asked for one. */
+        if (e.code != ERR_UNAUTHORIZED ||
+            !http_header(req, "tallyman-has-key", &(struct slice){}, NULL)) {
+            artifact_count_refusal(a, req, h, e.text);
+        }
         answer_refuse(req, &e);
         return;
     }

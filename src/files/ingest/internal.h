@@ -143,6 +143,9 @@ void artifact_head(struct artifact *a, struct http_request *req, const char *id)
 void artifact_terminate(struct artifact *a, struct http_request *req, const char *id);
 void artifact_receipt(struct artifact *a, struct http_request *req, const char *id, bool as_note);
 
+/* Counts a refused creation for the project that it names, if that exists. */
+void artifact_count_refusal(const struct artifact *a, struct http_request *req,
+                            const struct tus_head *h, const char *reason);
 /* Whether the request may create an upload in the project that *m names. */
 int artifact_check_project(const struct artifact *a, struct http_request *req,
                            const struct metadata *m, bool is_part, struct err *e) MUST_CHECK;
@@ -223,6 +226,8 @@ int64_t cleaner_activity_ms(struct artifact *a, const char *id);
 
 /* ---- answer.c ---- */
 void outcome_fail(struct outcome *out, int code, const char *text);
+/* Whether the file itself was turned away, and not just one attempt to send it. */
+bool outcome_is_refusal(const struct outcome *out);
 /* There is no room for it now: to be tried again after a minute. */
 void outcome_low_space(struct outcome *out, const char *text);
 /* Of a failure of the disk: the client hears `text` only, the log what happened. */

@@ -2,7 +2,9 @@
  * with an open delivery. Each case has an index, so delivered files are never read. */
 #include "files/package/backlog.h"
 
+#include "files/package/deleted_project.h"
 #include "files/package/delivery_reader.h"
+#include "store/sql.h"
 
 static const char query[] =
     "WITH open(package_id, parked, retrying, late) AS ("
@@ -45,4 +47,25 @@ int backlog_read(const char *data, const char *project, struct backlog *out, str
     sqlite3_finalize(st);
     sqlite3_close(db);
     return r < 0 ? r : 0;
+}
+
+int backlog_count_move(const char *data, const char *project, struct backlog_move *out,
+                       struct err *e)
+{
+    struct sqlite3 *db = nullptr;
+    int64_t version = 0, cutoff = 0, counts[2] = {};
+    int r = deleted_project_cutoff(data, project, &cutoff, e);
+
+    r = r != 0 ? r : delivery_reader_begin(data, &db, &version, e);
+    if (r == 0 && db != nullptr) {
+        r = sql_numbers(db,
+                        "SELECT count(*), sum(d.state IN ('sent', 'verified')) FROM artifacts a"
+                        " LEFT JOIN package_members USING (object_id)"
+                        " LEFT JOIN deliveries d USING (package_id)"
+                        " WHERE a.project = ?1 AND a.accepted_at > ?2",
+                        SQL_ARGS(SQL_TEXT(slice_cstr(project)), SQL_INT(cutoff)), counts, e);
+    }
+    sqlite3_close(db);
+    *out = (struct backlog_move){.following = counts[0] - counts[1], .staying = counts[1]};
+    return r;
 }

@@ -19,4 +19,13 @@ struct backlog {
 int backlog_read(const char *data, const char *project, struct backlog *out,
                  struct err *e) MUST_CHECK;
 
+/* What a new destination means for a project's files. */
+struct backlog_move {
+    int64_t following; /* not yet sent, so they go there */
+    int64_t staying;   /* sent or verified, and not archived */
+};
+/* Takes time proportional to all files. */
+int backlog_count_move(const char *data, const char *project, struct backlog_move *out,
+                       struct err *e) MUST_CHECK;
+
 #endif

@@ -14,6 +14,7 @@
 #include "files/package/delivery_reader.h"
 #include "files/package/package_internal.h"
 #include "files/package/package_load.h"
+#include "store/sql.h"
 
 static int find_undelivered(struct delivery_index *ix, const char *id, struct replan_candidate *out,
                             bool *sealed, struct err *e)
@@ -62,6 +63,44 @@ int replan_load(struct delivery_index *ix, const char *data, const char *id,
         }
     }
     return r < 0 ? r : 1;
+}
+
+static int take_position(void *ctx, struct sqlite3_stmt *row, [[maybe_unused]] struct err *e)
+{
+    struct replan_cursor *cursor = ctx;
+
+    cursor->due_ms = sqlite3_column_int64(row, 0);
+    delivery_reader_take(cursor->package_id, sizeof cursor->package_id, db_column(row, 1));
+    return 0;
+}
+
+int replan_next_waiting(struct delivery_index *ix, struct replan_cursor *cursor, struct err *e)
+{
+    /* In the order in which packages pass through them, so that none is missed. */
+    static const char *const states[] = {"pending", "sending", "retry_wait", "parked"};
+
+    while (cursor->state < sizeof states / sizeof *states) {
+        struct replan_cursor next = {.state = cursor->state};
+        int r =
+            sql_each(ix->db,
+                     "SELECT next_attempt_ms, package_id FROM deliveries"
+                     " WHERE state = ?1 AND (next_attempt_ms, package_id) > (?2, ?3)"
+                     " ORDER BY next_attempt_ms, package_id LIMIT 1",
+                     SQL_ARGS(SQL_TEXT(slice_cstr(states[cursor->state])), SQL_INT(cursor->due_ms),
+                              SQL_TEXT(slice_cstr(cursor->package_id))),
+                     take_position, &next, e);
+        bool found = next.package_id[0] != '\0';
+
+        if (r != 0) {
+            return r;
+        }
+        next.state += found ? 0 : 1;
+        *cursor = next;
+        if (found) {
+            return 1;
+        }
+    }
+    return 0;
 }
 
 static int commit_unsealed(struct delivery_index *ix, const char *package_id, int64_t now_ms,

@@ -16,6 +16,16 @@ struct replan_candidate {
 int replan_load(struct delivery_index *ix, const char *data, const char *id,
                 struct replan_candidate *out, struct err *e) MUST_CHECK;
 
+struct replan_cursor {
+    unsigned state;
+    int64_t due_ms;
+    char package_id[DELIVERY_PACKAGE_LEN + 1];
+};
+/* Advances a zeroed cursor through the sealed packages that are not yet `sent`. Returns 1, or 0
+ * after the last. */
+int replan_next_waiting(struct delivery_index *ix, struct replan_cursor *cursor,
+                        struct err *e) MUST_CHECK;
+
 /* Makes `plan` the plan of its package, which must not be in progress, and queues the package.
  * After an error or a crash the package has the old plan or the new one. */
 int replan_commit(struct delivery_index *ix, const char *data, const struct delivery_plan *plan,

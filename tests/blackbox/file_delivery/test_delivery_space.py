@@ -95,6 +95,7 @@ def test_a_planned_copy_keeps_its_room_when_the_project_moves(site):
     site.upload(project, 8)
     wait_for(lambda: "files_failing" in site.problems())
     elsewhere = site.destinations[site.project(local=False)]
+    site.cli("sinks", "pause")  # or the file would follow
     site.cli("project", "set", project, "--directory", elsewhere)
     restart(site)
     assert site.upload(project, 4) and site.reserved_mib() == 8

@@ -2,6 +2,7 @@
 
 import email.utils
 import random
+import shutil
 import subprocess
 import threading
 import time
@@ -24,19 +25,49 @@ def world(tmp_path_factory):
         yield started
 
 
-def test_retry_delivers_to_the_new_directory(world):
-    file, new = stranded_file(world)
-    world.check_delivered(world.accept(file.project, name="b.bin"), new)
-    assert not (new / file.id).exists()
-    world.cli("park", "retry", file.id)
+def test_waiting_files_follow_a_new_directory(world):
+    old, new = world.directory_project(), world.new_directory()
+    world.wait_state(world.accept(old, name="delivered.bin"), "verified")
+    away = old.rename(world.workdir / "away")
+    files = [world.accept(old, name="a.bin") for _ in range(4)]
+    world.wait_state(files[0], "retry_wait")
+    wait_for(lambda: all(map(world.delivery, files)))
+    world.cli("project", "set", old.name, "--directory", new)
+    away.rename(old)
+    for file in files:
+        world.check_delivered(file, new)
+    assert len(list(old.glob("*/*.bin"))) == 1
+
+
+def test_a_parked_file_follows_a_new_directory(world):
+    old, new = world.directory_project("--identifier=fixed", "--remote-name={{OBJECT_ID}}"), world.new_directory()
+    world.cli("sinks", "pause")
+    file = world.accept(old, b"ours")
+    (old / "fixed").mkdir()
+    (old / "fixed" / file.id).write_text("somebody else's")
+    world.cli("sinks", "resume")
+    world.wait_state(file, "parked")
+    world.cli("project", "set", old.name, "--directory", new)
+    wait_for(lambda: world.delivery(file)["state"] == "verified")
+    assert (new / "fixed" / file.id).read_bytes() == b"ours"
+
+
+def test_a_delivered_file_moves_if_it_is_removed_and_retried(world):
+    old, new = world.directory_project(), world.new_directory()
+    file = world.accept(old, name="a.bin")
+    world.wait_state(file, "verified")
+    world.cli("project", "set", old.name, "--directory", new)
+    shutil.rmtree(old / file.id)
+    world.retry(file)
+    wait_for(lambda: (new / file.id / "a.bin").exists())
     world.check_delivered(file, new)
 
 
-def test_retry_redirects_a_merged_package(world):
+def test_a_merged_package_follows_a_new_directory(world):
     content = warc_files(random.Random(1), world.workdir, 1)[0][0]
     options = "--packager mergewarc --package-target 1MiB --package-trigger 1MiB --package-max-wait 1s"
     file, new = stranded_file(world, *options.split(), content=content)
-    world.retry(file)
+    world.cli("sinks", "resume")
     world.wait_state(file, "verified")
     assert [path.read_bytes() for path in new.glob("*/*.warc.zst")] == [content]
 
@@ -114,6 +145,7 @@ def test_a_crash_while_the_plan_is_replaced_loses_nothing(workdir, calls, path):
         assert "killed by SIGKILL" in crash.stderr
         own.verify()
         own.server.start()
+        own.cli("sinks", "resume")
         own.check_delivered(file, new)
 
 

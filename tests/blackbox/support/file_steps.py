@@ -32,11 +32,13 @@ def problems(world, place):
 
 
 def stranded_file(world, *options, content=None):
-    """A file whose directory is gone, in a project that now has another. Returns the file and the new directory."""
+    """A file whose directory is gone, in a project that now has another. Returns the file and the new directory.
+    Deliveries are paused, so the file has not followed yet."""
     old, new = world.directory_project(*options), world.new_directory()
     old.rmdir()
     file = world.accept(old, content, "a.bin")
     world.wait_state(file, "retry_wait")
+    world.cli("sinks", "pause")
     world.cli("project", "set", old.name, "--directory", new)
     return file, new
 

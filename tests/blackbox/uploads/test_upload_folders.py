@@ -105,7 +105,7 @@ def test_damaged_metadata_parks_the_file(world):
 def test_ledger_parts_and_earlier_merged_packages_go_to_no_users_folder(world):
     merged, place = stranded_file(world, *MERGE, content=warc_files(random.Random(1), world.workdir, 1)[0][0])
     world.cli("project", "set", merged.project.name, "--packager=identity", *BY_USER)
-    world.retry(merged)
+    world.cli("sinks", "resume")
     assert wait_state(world, merged, "verified")["identifier"] == "_shared"
 
     place = world.directory_project(*BY_USER, "--retention=1s", "--metadata-retention=1s", "--release-grace=1s")
