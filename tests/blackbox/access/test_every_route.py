@@ -59,7 +59,9 @@ def send(server, method, route, file_id, key):
     body = json.dumps({} if route.startswith("/api/v1/") else {"api_key": key, "writeKey": key, **event,
                                                                "batch": [event]})
     headers = {"Content-Type": "application/json", **({"Authorization": f"Bearer {key}"} if key else {})}
-    if route.startswith("/files"):
+    if route == "/files/receipts":
+        body = json.dumps({"project": "shop", "object_ids": [file_id]})
+    elif route.startswith("/files"):
         headers |= {"Tus-Resumable": "1.0.0", "Upload-Length": "1"}
         path, body = path + "?project=shop", None
     elif route in ("/api/v1/artifacts/query", "/api/v1/releases"):
