@@ -37,6 +37,14 @@ struct backup_known {
     uint8_t sha256[SHA256_LEN];
 };
 
+/* One file of a part in the last backup. Any mutation renames every part, so it is known by its
+ * content too. */
+struct backup_part_file {
+    uint64_t size;
+    uint8_t sha256[SHA256_LEN];
+    size_t path_at; /* in part_paths */
+};
+
 struct backup_options {
     uint64_t keep; /* backups to retain; 0: as many as the previous run retained */
     bool replace;  /* commit even if the source does not continue the previous backup */
@@ -64,6 +72,9 @@ struct backup {
     char old_tree[BACKUP_ROOT_MAX + BACKUP_TREE_MAX + 1]; /* "": there is no last backup */
     struct backup_known *known;                           /* sorted by name */
     size_t known_count, known_cap;
+    struct backup_part_file *part_files; /* sorted by size, then by SHA-256 */
+    size_t part_count, part_cap;
+    struct buf part_paths; /* with their NULs */
     struct backup_writer list;
     struct backup_about about;
     struct late_sync small_files; /* of the tree */
@@ -105,7 +116,7 @@ enum backup_kind {
     /* The rest are never changed in place, so a staging copy links them. */
     BACKUP_FIXED, /* its name says its content: kept by name and size when the last one is sound */
     BACKUP_GENERATION, /* the same, but the caller has not verified it */
-    BACKUP_PART        /* otherwise as BACKUP_SMALL */
+    BACKUP_PART        /* as BACKUP_SMALL, but also kept from under another name */
 };
 /* Copies DATA/path, or its first `limit` bytes, into the tree, synced. Fills *out, for backup_put;
  * *kept: it is the last backup's file. ERR_NOT_FOUND: there is no such file. ERR_NOT_READY: it is
@@ -175,6 +186,14 @@ int backup_lock_engine(const char *data, uint64_t wait_s, int *fd, struct err *e
 #define ENGINE_SLOW_MS      (24u * 3600 * 1000)
 int backup_ask_engine(struct net *n, const char *sql, unsigned timeout_ms, char *out,
                       struct err *e) MUST_CHECK;
+
+/* ---- backup_part_files.c ---- */
+/* Notes an entry of the last list, if it is a file of the engine's tables. Sort after the last. */
+int backup_note_part_file(struct backup *b, const struct backup_entry *entry,
+                          struct err *e) MUST_CHECK;
+void backup_sort_part_files(struct backup *b);
+/* The path of such a file in the last backup, or nullptr. Without `sha256`, any of that size. */
+const char *backup_find_part_file(const struct backup *b, uint64_t size, const uint8_t *sha256);
 
 /* ---- backup_parts.c: each returns ERR_CORRUPT if delivered events are missing or damaged ---- */
 /* Of the data directory, by its inventory and the sizes of files. */

@@ -135,15 +135,16 @@ bool backup_knows(const struct backup *b, const char *path, uint64_t size)
 }
 
 /* True: the tree has the last backup's file, and its bytes are what its list says. */
-static bool keep(struct backup *b, const char *path, const struct backup_known *known,
-                 struct err *e)
+static bool keep(struct backup *b, const char *old_path, const char *path,
+                 const struct backup_known *known, struct err *e)
 {
     char from[BACKUP_FULL_MAX];
     char to[BACKUP_FULL_MAX];
     uint8_t digest[SHA256_LEN];
     struct os_stat st;
-    if (backup_join(from, b->old_tree, path, e) != 0 || backup_join(to, b->tree, path, e) != 0 ||
-        os_stat(from, &st) != 0 || st.size != known->size) {
+    if (backup_join(from, b->old_tree, old_path, e) != 0 ||
+        backup_join(to, b->tree, path, e) != 0 || os_stat(from, &st) != 0 ||
+        st.size != known->size) {
         return false;
     }
     if (b->measuring) {
@@ -180,10 +181,32 @@ static bool can_replace_with_link(const struct backup *b, const char *path,
            copy.device == st->device && copy.inode != st->inode;
 }
 
+/* As try_keep. A copy under the same name comes first, so that equal files stay separate files. */
+static int try_keep_part(struct backup *b, int fd, struct backup_entry *out, struct err *e)
+{
+    struct backup_known part = {.size = out->size};
+    if (backup_find_part_file(b, part.size, NULL) == NULL) {
+        return 0;
+    }
+    int r = run_through(b, fd, -1, part.size, out->path, part.sha256, e);
+    if (r != 0) {
+        return r;
+    }
+    const struct backup_known *named = find_known(b, out->path);
+    const char *old_path = named != NULL && memcmp(named->sha256, part.sha256, SHA256_LEN) == 0
+                               ? out->path
+                               : backup_find_part_file(b, part.size, part.sha256);
+    memcpy(out->sha256, part.sha256, sizeof out->sha256);
+    return old_path != NULL && keep(b, old_path, out->path, &part, e);
+}
+
 /* 1: kept. 0: it has to be copied. */
 static int try_keep(struct backup *b, int fd, const struct os_stat *st, enum backup_kind kind,
                     struct backup_entry *out, struct err *e)
 {
+    if (kind == BACKUP_PART && !b->options.staging) {
+        return try_keep_part(b, fd, out, e);
+    }
     const struct backup_known *known = kind == BACKUP_FRESH ? NULL : find_known(b, out->path);
     uint8_t digest[SHA256_LEN];
     if (known == NULL || known->size != out->size) {
@@ -194,8 +217,7 @@ static int try_keep(struct backup *b, int fd, const struct os_stat *st, enum bac
         return 0;
     }
     if (kind == BACKUP_SMALL ||
-        (kind == BACKUP_PART &&
-         !(b->options.staging && is_same_file(b->old_tree, out->path, st)))) {
+        (kind == BACKUP_PART && !is_same_file(b->old_tree, out->path, st))) {
         int r = run_through(b, fd, -1, out->size, out->path, digest, e);
         if (r != 0) {
             return r;
@@ -204,7 +226,7 @@ static int try_keep(struct backup *b, int fd, const struct os_stat *st, enum bac
             return 0;
         }
     }
-    if (!keep(b, out->path, known, e)) {
+    if (!keep(b, out->path, out->path, known, e)) {
         return 0;
     }
     out->mode = st->mode & 0777;

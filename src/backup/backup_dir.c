@@ -198,7 +198,7 @@ static int add_known(void *ctx, const struct backup_entry *entry, struct err *e)
     memcpy(k->name, digest, sizeof k->name);
     memcpy(k->sha256, entry->sha256, sizeof k->sha256);
     k->size = entry->size;
-    return 0;
+    return backup_note_part_file(b, entry, e);
 }
 
 static int is_later_tree(void *ctx, const char *name)
@@ -231,6 +231,7 @@ static int read_last(struct backup *b, struct err *e)
     if (r == 0 && b->known_count > 1) {
         qsort(b->known, b->known_count, sizeof *b->known, known_cmp);
     }
+    backup_sort_part_files(b);
     (void)snprintf(b->old_tree, sizeof b->old_tree, "%s/%s", b->dir, b->last.tree);
     return r;
 }
@@ -377,6 +378,8 @@ void backup_free(struct backup *b)
     const int fds[] = {b->data_fd, b->dir_fd};
     backup_writer_close(&b->list);
     free(b->known);
+    free(b->part_files);
+    buf_free(&b->part_paths);
     free(b->piece);
     late_sync_close(&b->small_files);
     buf_free(&b->directories);
