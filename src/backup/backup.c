@@ -131,7 +131,8 @@ int backup_find_server(struct backup *b, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
     int r = backup_join(path, b->data, "lock", e);
-    if (r != 0) {
+    b->live = b->options.served;
+    if (r != 0 || b->live) {
         return r;
     }
     if (b->data_fd >= 0) {

@@ -49,6 +49,7 @@ struct backup_options {
     uint64_t keep; /* backups to retain; 0: as many as the previous run retained */
     bool replace;  /* commit even if the source does not continue the previous backup */
     bool staging;  /* the copy lies in the data directory, and shares its immutable files */
+    bool served;   /* a server must run: a backup of a stopped one would keep it from starting */
     bool quick;    /* trust the previous copy, and verify only the history appended since */
 };
 

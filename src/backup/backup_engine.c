@@ -326,7 +326,8 @@ static bool freeze_running(struct backup *b, struct net **n)
         return false;
     }
     int r = freeze(b, *n, &b->engine_error);
-    while (r == ERR_CONNECT && b->engine_expected &&
+    /* A schedule starts with the server, whose engine responds before it has its tables. */
+    while ((r == ERR_CONNECT || (r == ERR_REFUSED && b->options.served)) && b->engine_expected &&
            (os_clock_mono_ns() - began_ns) / 1000000000u < b->target.retry_s) {
         pause_ms(POLL_MS);
         r = freeze(b, *n, &b->engine_error);

@@ -7,6 +7,7 @@
 #include "backup/backup_cold.h"
 #include "cli/backup_location.h"
 #include "cli/backup_offsite.h"
+#include "cli/backup_schedule.h"
 #include "cli/verbs.h"
 #include "config/config.h"
 #include "os/access.h"
@@ -110,8 +111,8 @@ static void describe_faults(const struct backup *k, char out[BACKUP_WARNING_BYTE
 }
 
 /* For the server's status. A read-only directory, such as a snapshot, is no fault. */
-static void record(const struct backup *k, uint64_t started_ms, const char *failure,
-                   const char *warning)
+static void record(const struct backup *k, uint64_t started_ms, uint64_t stale_ms,
+                   const char *failure, const char *warning)
 {
     struct err e = {0};
     if (backup_exists(k->data, "lock", NULL) != 1) {
@@ -123,21 +124,20 @@ static void record(const struct backup *k, uint64_t started_ms, const char *fail
     }
     int r = failure != NULL
                 ? backup_record_failure(k->data, BACKUP_LOCAL, failure, &e)
-                : backup_record_success(k->data, BACKUP_LOCAL, started_ms, 0, warning, &e);
+                : backup_record_success(k->data, BACKUP_LOCAL, started_ms, stale_ms, warning, &e);
     if (r != 0 && os_check_writable_directory(k->data) == 0) {
         output_error(VERB, "the status will not show this %s: %s",
                      failure != NULL ? "failure" : "backup", e.text);
     }
 }
 
-static int run(const char *dir, const char *data, const struct client_target *target,
-               const struct backup_options *how, bool json)
+static int run(struct backup_schedule *s, const struct backup_options *how, bool json)
 {
     static struct backup b; /* paths: large */
     struct err e = {0};
     uint64_t started_ms = os_clock_real_ms();
     int code = EXIT_DONE;
-    int r = backup_run(&b, data, dir, target, how, &e);
+    int r = backup_run(&b, s->data, s->dir, s->server, how, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);
         code = backup_exit_code(r);
@@ -160,8 +160,13 @@ static int run(const char *dir, const char *data, const struct client_target *ta
     if (r == 0) {
         describe_faults(&b, warning);
     }
-    if (r != ERR_USAGE && r != ERR_LOCKED) {
-        record(&b, started_ms, r != 0 ? e.text : code == EXIT_LEFT_OUT ? left_out : NULL, warning);
+    s->failures = code == EXIT_DONE ? 0 : s->failures + 1;
+    if ((r != ERR_USAGE || s->every_ms != 0) && r != ERR_LOCKED) { /* nobody watches a schedule */
+        record(&b, started_ms, backup_schedule_stale_ms(s),
+               r != 0                  ? e.text
+               : code == EXIT_LEFT_OUT ? left_out
+                                       : NULL,
+               warning);
     }
     if (warning[0] != '\0') {
         output_error(VERB, "%s", warning);
@@ -170,6 +175,18 @@ static int run(const char *dir, const char *data, const struct client_target *ta
         code = EXIT_LEFT_OUT;
     }
     backup_free(&b);
+    return code;
+}
+
+static int run_on_schedule(struct backup_schedule *s, struct backup_options *how, bool json)
+{
+    int code;
+    how->served = true;
+    backup_schedule_announce(s);
+    do {
+        backup_schedule_wait(s);
+        code = run(s, how, json);
+    } while (output_flush());
     return code;
 }
 
@@ -183,12 +200,10 @@ struct request {
 static const char *misplaced_option(const struct request *q)
 {
     const struct offsite_job *job = &q->offsite;
-    if (job->target.url == NULL) {
-        return job->every_s != 0 || q->verify_every_given || job->options.keep_days_given
-                   ? "--every, --verify-every and --keep-days need an s3://BUCKET/PREFIX URL"
-                   : NULL;
+    if (job->target.url == NULL && (q->verify_every_given || job->options.keep_days_given)) {
+        return "--verify-every and --keep-days need an s3://BUCKET/PREFIX URL";
     }
-    if (q->local.keep != 0) {
+    if (job->target.url != NULL && q->local.keep != 0) {
         return "--keep is for a directory; a bucket takes --keep-days";
     }
     return q->local.replace && job->every_s != 0 ? "pass --replace to a single run, without --every"
@@ -206,9 +221,15 @@ static int dispatch(const char *location, struct request *q)
         return EXIT_USAGE;
     }
     if (q->offsite.target.url == NULL) {
-        return backup_location_check_new(VERB, location)
-                   ? run(location, data, &q->server, &q->local, q->json)
-                   : EXIT_USAGE;
+        struct backup_schedule s = {.dir = location,
+                                    .data = data,
+                                    .server = &q->server,
+                                    .every_ms = q->offsite.every_s * 1000};
+        if (!backup_location_check_new(VERB, location)) {
+            return EXIT_USAGE;
+        }
+        return s.every_ms != 0 ? run_on_schedule(&s, &q->local, q->json)
+                               : run(&s, &q->local, q->json);
     }
     q->offsite.options.replace = q->local.replace;
     q->offsite.options.scheduled = q->offsite.every_s != 0;
@@ -235,7 +256,7 @@ int verb_backup(int argc, char **argv)
                        "wait this long for the server, its engine and the bucket (default 30)"),
         OFFSITE_OPTIONS(q.offsite.target),
         OPTION_SECONDS("every", &q.offsite.every_s, "DURATION", 1, 366 * DAY_S,
-                       "for s3://: keep running, and start a backup this often"),
+                       "keep running, and start a backup this often"),
         OPTION_SECONDS(
             "verify-every", &q.offsite.options.verify_every_s, "DURATION", 0, 366 * DAY_S,
             "for s3://: verify all data and prune this often (default 1d; 0: in every run)",

@@ -424,7 +424,7 @@ def test_a_mistaken_operand_makes_no_directory(server, workdir):
     for args, reason in [(["remote:tally"], "looks remote"), (["me@host:/b"], "looks remote"),
                          (["gs://bucket/b"], "looks remote"), (["list"], "no subcommand"),
                          (["s3://bucket/b"], "needs --endpoint"), (["b", *s3], "need an s3://"),
-                         (["b", "--every", "5m"], "need an s3://"), (["s3://bucket/a/../b", *s3], "expected s3://"),
+                         (["b", "--keep-days", "5"], "need an s3://"), (["s3://bucket/a/../b", *s3], "expected s3://"),
                          (["s3://bucket", *s3, "--keep", 2], "--keep-days"),
                          (["s3://bucket", *s3, "--every", 9, "--replace"], "single run")]:
         assert reason in run("backup", *args, "--data", server.data, cwd=cwd, code=2).stderr

@@ -1,0 +1,23 @@
+/* backup_schedule: when `backup --every` makes the next backup in a directory. */
+#ifndef CLI_BACKUP_SCHEDULE_H
+#define CLI_BACKUP_SCHEDULE_H
+
+#include <stdint.h>
+
+#include "client/client.h"
+
+struct backup_schedule {
+    const char *dir, *data;
+    const struct client_target *server;
+    uint64_t every_ms;
+    uint64_t failures; /* in a row */
+};
+
+/* Says when the first run is due, unless that is now. */
+void backup_schedule_announce(const struct backup_schedule *s);
+/* Blocks until a run is due and the server responds. */
+void backup_schedule_wait(const struct backup_schedule *s);
+/* The age at which the status calls the last backup stale, or 0 without a schedule. */
+uint64_t backup_schedule_stale_ms(const struct backup_schedule *s);
+
+#endif
