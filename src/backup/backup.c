@@ -83,8 +83,8 @@ static int check_displaced(struct slice status, const char *store, struct err *e
     struct slice member, value, cause;
 
     if (json_member(status, slice_cstr(store), &member) &&
-        json_member(member, SLICE("cause"), &value) && json_string_raw(value, &cause) &&
-        memmem(cause.ptr, cause.len, OS_DISPLACED_TEXT, strlen(OS_DISPLACED_TEXT)) != NULL) {
+        json_member(member, SLICE("displaced"), &value) && slice_eq(value, SLICE("true")) &&
+        json_member(member, SLICE("cause"), &value) && json_string_raw(value, &cause)) {
         return err_set(e, ERR_REFUSED, "%.*s", (int)cause.len, cause.ptr);
     }
     return 0;

@@ -453,6 +453,7 @@ void store_get_status(const struct store *s, struct store_status *out)
     const struct account_sums *sums = &s->account.committed;
 
     *out = (struct store_status){.poisoned = s->poisoned,
+                                 .displaced = s->displaced,
                                  .no_space = s->no_space || s->account.disk_full,
                                  .pending_events = not_below_zero(sums->pending_events),
                                  .pending_bytes = not_below_zero(sums->pending_bytes),

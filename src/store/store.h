@@ -110,6 +110,7 @@ bool store_take_captured(struct store *s, struct project_set *out);
 /* ---- state ---- */
 struct store_status {
     bool poisoned;
+    bool displaced; /* poisoned because the database or its WAL has lost its name */
     bool no_space;
     char cause[200];                        /* "" or why */
     uint64_t pending_events, pending_bytes; /* of the instance, quarantined ones too */

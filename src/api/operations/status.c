@@ -226,6 +226,7 @@ static void put_journal(struct buf *b, struct journal *j)
     put_bytes_per_event(b, &st);
     put_seal_failure(b, j);
     jw_bool(b, "poisoned", st.poisoned);
+    jw_bool(b, "displaced", st.displaced);
     jw_bool(b, "damaged", st.damaged);
     jw_bool(b, "no_space", st.no_space);
     jw_cstr(b, "cause", st.cause);
@@ -278,6 +279,7 @@ static void put_queue(struct buf *b, struct store *s)
     put_deletions(b, s);
     jw_uint(b, "wal_bytes", st.wal_bytes);
     jw_bool(b, "poisoned", st.poisoned);
+    jw_bool(b, "displaced", st.displaced);
     jw_bool(b, "no_space", st.no_space);
     jw_cstr(b, "cause", st.cause);
     jw_end_object(b);

@@ -42,6 +42,7 @@ static void rescue(struct journal *j)
     struct generation *tail = journal_tail(j);
     char cause[sizeof j->cause];
 
+    j->displaced = true;
     j->tail_unsaved = !rescue_save(&file, tail->bytes, write_copy, tail, cause, sizeof cause);
     if (j->poisoned) {
         log_line(LOG_ERROR, "journal", "%s", cause);

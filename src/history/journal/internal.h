@@ -83,6 +83,7 @@ struct journal {
     char cause[256];                  /* [lock] */
     atomic_bool end_lost;  /* damage hides the newest events; set before the frontier moves back */
     char read_damage[256]; /* [lock] the first damage that a read found */
+    atomic_bool displaced; /* the tail has lost its name */
     bool poisoned_by_read; /* [lock] and by nothing else: the writer is intact */
     uint32_t sealed_count; /* [lock] generations, the first ones, that are sealed */
     uint64_t sealed_bytes, stored_bytes; /* [lock] their plain bytes, and those of their files */

@@ -107,6 +107,7 @@ struct journal_status {
     uint32_t generations, segments;      /* segments: generations that are sealed */
     uint64_t sealed_bytes, stored_bytes; /* their plain bytes, and those of their files */
     bool poisoned;
+    bool displaced; /* poisoned, and the tail has lost its name */
     bool damaged; /* found at the start or by a read; appends continue unless it is poisoned too */
     bool no_space;
     bool indexing; /* appends wait until the index is made: indexed generations of index_total */

@@ -266,6 +266,7 @@ void journal_get_status(struct journal *j, struct journal_status *out)
     out->sealed_bytes = j->sealed_bytes;
     out->stored_bytes = j->stored_bytes;
     out->poisoned = j->poisoned;
+    out->displaced = j->poisoned && j->displaced;
     out->damaged = j->damaged || j->read_damage[0] != '\0';
     out->no_space = j->no_space;
     out->indexing = j->indexing && !j->poisoned;
