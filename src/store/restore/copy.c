@@ -10,6 +10,8 @@
  * A server that starts during the copy cannot see a reader with an index in memory, and may
  * overwrite pages that are still to be read. Such a copy counts only if the files did not change.
  *
+ * The copy's unused space is zeroed, so that it holds no deleted text (page_scrub.h).
+ *
  * Power failure: a copy that was cut is a file that nobody names. Answers: all errors; a server
  * that comes or goes meanwhile is waited for. */
 #include "store/restore/copy.h"
@@ -17,11 +19,14 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "os/bulk.h"
 #include "os/os.h"
 #include "store/db.h"
 #include "store/restore/copy_file.h"
+#include "store/restore/page_scrub.h"
+#include "store/sql.h"
 #include "store/verify/verify_internal.h"
 
 #define PATIENCE_NS UINT64_C(10000000000)
@@ -30,6 +35,7 @@
 
 struct copying {
     struct sqlite3 *from, *into;
+    struct page_scrub *scrub;
     store_copy_progress_fn *progress;
     void *ctx;
     struct err *e;
@@ -62,6 +68,28 @@ static int copy_pages(struct copying *c)
     return store_err(c->e, c->into, "copy the database");
 }
 
+static int begin_scrub(struct copying *c)
+{
+    static const char sql[] = "SELECT page_size, page_count, auto_vacuum"
+                              " FROM pragma_page_size, pragma_page_count, pragma_auto_vacuum";
+    int64_t found[3] = {};
+    int reserved_bytes = -1; /* asks without changing it */
+    int r = sql_numbers(c->from, sql, nullptr, found, c->e);
+    if (r != 0) {
+        return r;
+    }
+    (void)sqlite3_file_control(c->from, "main", SQLITE_FCNTL_RESERVE_BYTES, &reserved_bytes);
+    const struct page_format format = {.page_bytes = (uint32_t)found[0],
+                                       .usable_bytes =
+                                           (uint32_t)(found[0] - MAX(reserved_bytes, 0)),
+                                       .page_count = (uint32_t)MAX(found[1], 1),
+                                       .has_pointer_maps = found[2] != 0};
+    page_scrub_free(c->scrub); /* of an earlier attempt */
+    c->scrub = page_scrub_new(format);
+    copy_file_scrub(c->scrub, format.page_bytes);
+    return c->scrub != nullptr ? 0 : err_set(c->e, ERR_NO_MEMORY, "out of memory for a copy");
+}
+
 /* A view, then its pages. 1 (VERIFY_AGAIN): somebody came or went, look anew. */
 static int copy_view(struct copying *c, const char *to)
 {
@@ -70,6 +98,7 @@ static int copy_view(struct copying *c, const char *to)
         return verify_unreadable(c->from, "read the database", c->e);
     }
     int r = copy_file_open(to, &c->into, c->e);
+    r = r != 0 ? r : begin_scrub(c);
     r = r != 0 ? r : copy_pages(c);
     return copy_file_close(c->into, r, c->e);
 }
@@ -92,7 +121,7 @@ static int copy_once(struct copying *c, const char *path, const char *name, cons
     return !shared_index && verify_files_changed(path, &before) ? VERIFY_AGAIN : r;
 }
 
-static int sync_file(const char *to, struct err *e)
+static int finish_file(struct page_scrub *scrub, const char *to, struct err *e)
 {
     int fd = os_open(to, O_RDWR, 0);
     if (fd < 0) {
@@ -100,6 +129,9 @@ static int sync_file(const char *to, struct err *e)
     }
     struct os_stat st;
     int r = os_fstat(fd, &st);
+    if (r == 0) {
+        r = page_scrub_finish(scrub, fd);
+    }
     if (r == 0) {
         r = bulk_write_back(&(struct bulk){0}, fd, st.size);
     }
@@ -133,12 +165,15 @@ int store_copy(const char *data, const char *name, const char *to, store_copy_pr
         if (deadline_ns == 0) {
             deadline_ns = os_clock_mono_ns() + PATIENCE_NS;
         } else if (os_clock_mono_ns() > deadline_ns) {
-            return err_set(e, ERR_STORE_BUSY,
-                           "%s is in use and could not be read; if the server keeps restarting, "
-                           "stop it or wait until it stays up, then try again",
-                           name);
+            r = err_set(e, ERR_STORE_BUSY,
+                        "%s is in use and could not be read; if the server keeps restarting, "
+                        "stop it or wait until it stays up, then try again",
+                        name);
+            break;
         }
         (void)sqlite3_sleep(PAUSE_MS);
     }
-    return r == 0 ? sync_file(to, e) : r;
+    r = r == 0 ? finish_file(c.scrub, to, e) : r;
+    page_scrub_free(c.scrub);
+    return r;
 }

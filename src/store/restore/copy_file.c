@@ -7,6 +7,7 @@
 #include "os/bulk.h"
 #include "os/os.h"
 #include "store/db.h"
+#include "store/restore/page_scrub.h"
 #include "store/verify/verify_internal.h"
 
 #define VFS_NAME     "tallyman-copy"
@@ -25,6 +26,8 @@ static struct copy_file {
     struct sqlite3_vfs vfs;
     struct bulk reader;
     uint64_t window_at, window_end;
+    struct page_scrub *scrub; /* or NULL */
+    uint32_t page_bytes;
 } copy;
 static char window[WINDOW_BYTES]; /* that range of the file */
 
@@ -60,6 +63,13 @@ static int file_write(struct sqlite3_file *f, const void *page, int length, sqli
     char *stored = stored_bytes(at, n);
 
     (void)f;
+    if (copy.scrub != NULL) {
+        static uint8_t scrubbed[WINDOW_BYTES];
+
+        ensure(n == copy.page_bytes && at % n == 0);
+        page = memcpy(scrubbed, page, n);
+        page_scrub_page(copy.scrub, (uint32_t)(at / n + 1), scrubbed);
+    }
     copy.size = MAX(copy.size, at + n);
     if (stored != NULL) {
         if (memcmp(stored, page, n) == 0) {
@@ -198,6 +208,12 @@ int copy_file_open(const char *path, struct sqlite3 **db, struct err *e)
     int r = copy.fd < 0 ? copy.fd : os_fstat(copy.fd, &st);
     copy.old_size = st.size;
     return r < 0 ? err_os(e, r, "open", path) : open_database(db, e);
+}
+
+void copy_file_scrub(struct page_scrub *scrub, uint32_t page_bytes)
+{
+    copy.scrub = scrub;
+    copy.page_bytes = page_bytes;
 }
 
 int copy_file_close(struct sqlite3 *db, int result, struct err *e)

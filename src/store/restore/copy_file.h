@@ -6,12 +6,17 @@
 #ifndef STORE_COPY_FILE_H
 #define STORE_COPY_FILE_H
 
+#include <stdint.h>
+
 #include "base/err.h"
 
+struct page_scrub;
 struct sqlite3;
 
 /* Creates the file if it is missing. Call copy_file_close in any case. */
 int copy_file_open(const char *path, struct sqlite3 **db, struct err *e) MUST_CHECK;
+/* Has every page that follows pass through `scrub`, which is borrowed. */
+void copy_file_scrub(struct page_scrub *scrub, uint32_t page_bytes);
 /* If `result` is 0, cuts off the rest of the old content. Returns the first failure of a call on
  * the file, or else `result`. */
 int copy_file_close(struct sqlite3 *db, int result, struct err *e) MUST_CHECK;
