@@ -75,6 +75,10 @@ static int check_directory(const char *data, const char *path, struct err *e)
         return err_set(e, ERR_INVALID_PROJECT, "artifacts.directory: %.200s: %s%s", path,
                        strerror(-r), r == -ENOENT ? "; create the directory first" : "");
     }
+    if (known_disk_is_layer(data, path)) {
+        return err_set(e, ERR_INVALID_PROJECT, "artifacts.directory: %.150s " DISK_LAYER_TEXT,
+                       path);
+    }
     r = os_stat(data, &home);
     if (r != 0) {
         return err_os(e, r, "stat the data directory", data);
@@ -203,7 +207,7 @@ int manage_settings_check(struct call *call, struct err *e)
     r = r != 0 ? r : check_directory(call->m->data, given->directory, e);
     r = r != 0 ? r : check_credentials(call->m->data, given->credentials_file, e);
     if (r == 0 && given->directory[0] == '/') {
-        known_disk_remember_new(call->m->data, given->directory);
+        known_disk_name(call->m->data, given->directory);
     }
     if (r == 0) {
         put_warning(call, given);

@@ -96,16 +96,21 @@ static bool resolve_place(struct backup *b, const char *dir)
 static int check_disk(struct backup *b, const char *dir, struct err *e)
 {
     char parent[BACKUP_ROOT_MAX];
-    if (!resolve_place(b, dir) || b->options.staging || b->options.replace) {
+    if (!resolve_place(b, dir) || b->options.staging) {
         return 0;
     }
+    if (known_disk_is_layer(b->data, b->dir)) {
+        return err_set(e, ERR_REFUSED, "%.150s " DISK_LAYER_TEXT, b->dir);
+    }
     memcpy(parent, b->dir, sizeof parent);
-    if (known_disk_is_absent(b->data, b->dir) ||
-        (b->made_dir && known_disk_is_absent(b->data, dirname(parent)))) {
+    enum disk_finding disk = b->options.replace ? DISK_PRESENT : known_disk_check(b->data, b->dir);
+    if (disk == DISK_PRESENT && b->made_dir && !b->options.replace) {
+        disk = known_disk_check(b->data, dirname(parent));
+    }
+    if (disk != DISK_PRESENT) {
         return err_set(e, ERR_REFUSED,
-                       "%.150s " DISK_ABSENT_TEXT ": mount its disk, or if this is its new disk, "
-                       "pass --replace",
-                       b->dir);
+                       "%.150s %s: mount its disk, or if this is its new disk, pass --replace",
+                       b->dir, disk == DISK_UNMOUNTED ? DISK_UNMOUNTED_TEXT : DISK_OTHER_TEXT);
     }
     return 0;
 }

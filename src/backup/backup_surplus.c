@@ -45,7 +45,7 @@ static int check_for_loss(struct backup *b, struct err *e)
     return r != 0 || b->options.replace ? r : backup_check_source(b, e);
 }
 
-/* Sets *retained to what must stay whatever the number. Otherwise b->surplus_kept says why all do. */
+/* Sets *retained to what must always stay. If false, b->surplus_kept says why all must. */
 static bool may_remove(struct backup *b, struct backup_about *retained)
 {
     struct err why = {};

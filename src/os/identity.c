@@ -72,11 +72,20 @@ bool os_is_displaced(const char *path, const struct os_file_id *id)
                   : r == -ENOENT || r == -ENOTDIR;
 }
 
-/* Cuts a real path down to its highest directory on the same device. */
-static int find_top(char *path)
+static int device_at(const char *path, uint64_t *device)
 {
-    struct statx own, above;
-    int r = examine(path, STATX_INO, &own);
+    struct statx st;
+    int r = examine(path, STATX_INO, &st);
+
+    *device = r == 0 ? device_of(&st) : 0;
+    return r;
+}
+
+/* Cuts a real path down to its highest directory for which `number_of` gives the same. */
+static int find_top(char *path, int (*number_of)(const char *path, uint64_t *number))
+{
+    uint64_t own = 0, above = 0;
+    int r = number_of(path, &own);
 
     while (r == 0 && path[1] != '\0') {
         char *slash = strrchr(path, '/');
@@ -84,8 +93,8 @@ static int find_top(char *path)
         char cut = *end;
 
         *end = '\0';
-        r = examine(path, STATX_INO, &above);
-        if (r == 0 && device_of(&above) != device_of(&own)) {
+        r = number_of(path, &above);
+        if (r == 0 && above != own) {
             *end = cut;
             break;
         }
@@ -102,7 +111,7 @@ static int name_by_top(const char *path, uint32_t type, char out[OS_DISK_NAME_BY
     if (top == NULL) {
         return -errno;
     }
-    int r = find_top(top);
+    int r = find_top(top, device_at);
     r = r != 0 ? r : os_origin_of(top, &origin);
     if (r == 0) {
         (void)snprintf(out, OS_DISK_NAME_BYTES, "%" PRIx32 " %" PRIu64 " %" PRIu64 " %zu", type,
@@ -122,6 +131,24 @@ int os_space_of(const char *path, uint64_t *space)
         *space = os_disk(path, &disk) == 0 && disk.pool != 0 ? disk.pool : st.device;
     }
     return r;
+}
+
+int os_cut_to_mount_point(char *path)
+{
+    return find_top(path, os_space_of);
+}
+
+bool os_is_on_overlay(const char *path)
+{
+    struct statfs fs;
+    uint64_t own = 0, root = 0;
+
+    if (statfs(path, &fs) != 0) {
+        return false;
+    }
+    return fs.f_type == OVERLAYFS_SUPER_MAGIC ||
+           (fs.f_type == FUSE_SUPER_MAGIC && device_at(path, &own) == 0 &&
+            device_at("/", &root) == 0 && own == root);
 }
 
 int os_disk_name(const char *path, char out[OS_DISK_NAME_BYTES])

@@ -35,6 +35,13 @@ bool os_is_displaced(const char *path, const struct os_file_id *id);
  * gives each subvolume a device number of its own. Returns 0 or -errno. */
 int os_space_of(const char *path, uint64_t *space) MUST_CHECK;
 
+/* Cuts a real path down to its highest directory that has the same space. Returns 0 or -errno. */
+int os_cut_to_mount_point(char *path) MUST_CHECK;
+
+/* Whether `path` is on an overlay, as a container's own layer is. Without privileges, that layer
+ * can be a FUSE file system, which counts only as the root. */
+bool os_is_on_overlay(const char *path);
+
 #define OS_DISK_NAME_BYTES 96
 
 /* Names the file system that holds `path`, in one line that a reboot does not change. Network and

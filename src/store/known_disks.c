@@ -1,10 +1,14 @@
 /* Each directory has a file in disks/, named by the hash of its path. It holds the name of the
- * file system, and a second line if the data directory was on that too. Backups omit the records,
- * so a restored server takes its directories as it finds them. */
+ * file system, and a second line if the data directory was on that too. The mount point above the
+ * directory gets such a file as well, with a line that says so. It speaks for every path below,
+ * such as a folder that a script names after the date.
+ *
+ * Backups omit the records, so a restored server takes its directories as it finds them. */
 #include "store/known_disks.h"
 
 #include <errno.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "base/hash.h"
@@ -14,12 +18,19 @@
 
 #define FOLDER       "disks"
 #define WITH_DATA    "with the data directory\n"
-#define RECORD_BYTES (OS_DISK_NAME_BYTES + sizeof WITH_DATA)
+#define MOUNT_POINT  "a mount point\n"
+#define RECORD_BYTES (OS_DISK_NAME_BYTES + sizeof WITH_DATA + sizeof MOUNT_POINT)
 
 struct record {
     char folder[OS_PATH_BYTES];
     char name[SHA256_HEX_LEN + 1];
     char text[RECORD_BYTES + 1]; /* "" if there is none */
+};
+
+struct place {
+    char nearest[OS_PATH_BYTES]; /* the directory, or the nearest one above it that exists */
+    char real[OS_PATH_BYTES];    /* the directory, without symbolic links */
+    char top[OS_PATH_BYTES];     /* where its file system begins */
 };
 
 static bool load(const char *data, const char *dir, struct record *out)
@@ -36,14 +47,48 @@ static bool load(const char *data, const char *dir, struct record *out)
     return n >= 0 || n == -ENOENT;
 }
 
-static bool describe(const char *data, const char *dir, char out[RECORD_BYTES])
+static bool cut_last_name(char *path)
 {
-    char own[OS_DISK_NAME_BYTES], of_data[OS_DISK_NAME_BYTES];
+    char *slash = strrchr(path, '/');
 
-    if (os_disk_name(dir, own) != 0 || os_disk_name(data, of_data) != 0) {
+    if (slash == nullptr || path[1] == '\0') {
         return false;
     }
-    (void)snprintf(out, RECORD_BYTES, "%s\n%s", own, strcmp(own, of_data) == 0 ? WITH_DATA : "");
+    slash[slash == path] = '\0';
+    return true;
+}
+
+static bool locate(const char *dir, struct place *out)
+{
+    (void)snprintf(out->nearest, sizeof out->nearest, "%s", dir);
+    while (path_is_missing(out->nearest) && cut_last_name(out->nearest)) {
+    }
+    if (realpath(out->nearest, out->top) == nullptr) {
+        return false;
+    }
+    const char *missing = dir + strlen(out->nearest);
+
+    missing += strspn(missing, "/");
+    if (*missing == '\0') {
+        memcpy(out->real, out->top, sizeof out->real);
+    } else if (path_join(out->real, out->top[1] != '\0' ? out->top : "", missing, nullptr) != 0) {
+        return false;
+    }
+    return os_cut_to_mount_point(out->top) == 0;
+}
+
+/* The data directory's own mount point is not noted: without it, nothing runs. */
+static bool describe(const char *data, const char *dir, bool is_top, char out[RECORD_BYTES])
+{
+    char own[OS_DISK_NAME_BYTES], of_data[OS_DISK_NAME_BYTES];
+    uint64_t space = 0, data_space = 0;
+
+    if (os_disk_name(dir, own) != 0 || os_disk_name(data, of_data) != 0 ||
+        (is_top && (os_space_of(dir, &space) != 0 || os_space_of(data, &data_space) != 0))) {
+        return false;
+    }
+    (void)snprintf(out, RECORD_BYTES, "%s\n%s%s", own, strcmp(own, of_data) == 0 ? WITH_DATA : "",
+                   space != data_space ? MOUNT_POINT : "");
     return true;
 }
 
@@ -61,43 +106,94 @@ static int stop_listing(void *ctx, const char *name)
     return 1;
 }
 
-bool known_disk_is_absent(const char *data, const char *dir)
+static bool holds_nothing(const char *dir)
 {
-    char nearest[OS_PATH_BYTES], now[RECORD_BYTES];
-    struct record before;
-
-    if (!load(data, dir, &before) || before.text[0] == '\0') {
-        return false;
-    }
-    (void)snprintf(nearest, sizeof nearest, "%s", dir);
-    for (char *slash; path_is_missing(nearest) && (slash = strrchr(nearest, '/')) != NULL;) {
-        slash[slash == nearest] = '\0';
-    }
-    if (!describe(data, nearest, now) || is_same_disk(before.text, now)) {
-        return false;
-    }
     int r = os_list(dir, stop_listing, NULL);
+
     return r == 0 || r == -ENOENT;
 }
 
-static void remember(const char *data, const char *dir, bool replace)
+/* Finds the record of a mount point on the way from the directory up to its present one. */
+static bool find_unmounted(const char *data, const struct place *place, struct record *out)
+{
+    char path[OS_PATH_BYTES];
+
+    memcpy(path, place->real, sizeof path);
+    for (bool more = true; more && strlen(path) > strlen(place->top); more = cut_last_name(path)) {
+        if (load(data, path, out) && strstr(out->text, MOUNT_POINT) != nullptr) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum disk_finding known_disk_check(const char *data, const char *dir)
+{
+    char now[RECORD_BYTES];
+    struct record before;
+    struct place place;
+
+    if (!locate(dir, &place)) {
+        return DISK_PRESENT;
+    }
+    if (find_unmounted(data, &place, &before)) {
+        return DISK_UNMOUNTED;
+    }
+    bool is_other = load(data, dir, &before) && before.text[0] != '\0' &&
+                    describe(data, place.nearest, false, now) && !is_same_disk(before.text, now);
+    return is_other && holds_nothing(dir) ? DISK_OTHER : DISK_PRESENT;
+}
+
+bool known_disk_is_layer(const char *data, const char *dir)
+{
+    struct place place;
+
+    return locate(dir, &place) && os_is_on_overlay(place.nearest) && !os_is_on_overlay(data);
+}
+
+static void save(const char *data, const char *dir, bool is_top)
 {
     char now[RECORD_BYTES];
     struct record before;
 
-    if (load(data, dir, &before) && (replace || before.text[0] == '\0') &&
-        describe(data, dir, now) && strcmp(before.text, now) != 0 &&
-        os_mkdir_exist_ok(before.folder, 0700) == 0 && os_sync_dir(data) == 0) {
+    if (load(data, dir, &before) && describe(data, dir, is_top, now) &&
+        strcmp(before.text, now) != 0 && os_mkdir_exist_ok(before.folder, 0700) == 0 &&
+        os_sync_dir(data) == 0) {
         (void)!os_replace_in(before.folder, before.name, slice_cstr(now), &(struct err){0});
     }
 }
 
 void known_disk_remember(const char *data, const char *dir)
 {
-    remember(data, dir, true);
+    struct record gone;
+    struct place place;
+
+    if (!locate(dir, &place)) {
+        return;
+    }
+    while (find_unmounted(data, &place, &gone) &&
+           os_remove_in(gone.folder, gone.name, &(struct err){}) == 0) {
+    }
+    if (strcmp(dir, place.top) != 0) {
+        save(data, dir, false);
+    }
+    if (place.top[1] != '\0' || strcmp(dir, place.top) == 0) {
+        save(data, place.top, true);
+    }
 }
 
-void known_disk_remember_new(const char *data, const char *dir)
+void known_disk_name(const char *data, const char *dir)
 {
-    remember(data, dir, false);
+    struct record before;
+
+    if (!load(data, dir, &before)) {
+        return;
+    }
+    bool is_new = before.text[0] == '\0', unmounted = known_disk_check(data, dir) == DISK_UNMOUNTED;
+
+    if (is_new && unmounted) {
+        save(data, dir, false); /* its files wait until the disk is back, or it is named again */
+    } else if (is_new || (unmounted && !holds_nothing(dir))) {
+        known_disk_remember(data, dir);
+    }
 }

@@ -1,20 +1,31 @@
-/* known_disks: notices that the disk of a backup directory or a file destination is not mounted.
+/* known_disks: notices that a backup directory or a file destination is not on a disk that lasts.
  *
- * Its mount point then shows the file system below. So a disk is absent if the directory is empty
- * or missing, and on another file system than at its last use. Any thread may call; each call
- * blocks for as long as the directory's file system does. Paths are absolute. */
+ * While a disk is not mounted, its mount point shows the file system below. Two rules notice that,
+ * and only DISK_OTHER notices a bind mount of such a mount point. Any thread may call; each call
+ * blocks for as long as the directory's file system does. Paths are absolute and may be missing. */
 #ifndef STORE_KNOWN_DISKS_H
 #define STORE_KNOWN_DISKS_H
 
-#include <stdbool.h>
+enum disk_finding : unsigned char {
+    DISK_PRESENT,   /* also without a record, or if the directory cannot be examined */
+    DISK_UNMOUNTED, /* it lies at or below a known mount point, where no file system begins now */
+    DISK_OTHER,     /* it is empty or missing, and on another file system than at its last use */
+};
 
-#define DISK_ABSENT_TEXT "is on another disk than at its last use, and holds nothing"
+#define DISK_OTHER_TEXT "is on another disk than at its last use, and holds nothing"
+#define DISK_UNMOUNTED_TEXT \
+    "is on another disk than at its last use, because nothing is mounted there"
+#define DISK_LAYER_TEXT                                                                     \
+    "is in a container's own layer (an overlay), which is deleted with the container: use " \
+    "a volume or a mounted folder of the host"
 
-/* False for a directory that has no record, or that cannot be examined. */
-bool known_disk_is_absent(const char *data, const char *dir);
+enum disk_finding known_disk_check(const char *data, const char *dir);
+/* Whether `dir` is on an overlay and `data` is not. Data on an overlay is there on purpose. */
+bool known_disk_is_layer(const char *data, const char *dir);
 /* Records the file system that `dir` is on now. A failure stops no work: the next use retries. */
 void known_disk_remember(const char *data, const char *dir);
-/* The same, but an existing record stays. */
-void known_disk_remember_new(const char *data, const char *dir);
+/* For a destination that a command names: records it at its first use. If it has a record and holds
+ * something, naming it again accepts that its mount point is gone. */
+void known_disk_name(const char *data, const char *dir);
 
 #endif

@@ -371,12 +371,20 @@ static bool disk_there(const struct artifact_job *job, struct artifact_verdict *
     if (job->data == NULL) {
         return true;
     }
-    if (known_disk_is_absent(job->data, job->place)) {
+    if (known_disk_is_layer(job->data, job->place)) {
+        out->scope = ARTIFACT_PLACE;
+        return say(out, ARTIFACT_RETRY, "", "%s " DISK_LAYER_TEXT, job->place);
+    }
+    enum disk_finding disk = known_disk_check(job->data, job->place);
+    if (disk != DISK_PRESENT) {
+        bool unmounted = disk == DISK_UNMOUNTED;
+
         out->scope = ARTIFACT_PLACE;
         return say(out, ARTIFACT_RETRY, "",
-                   "%s " DISK_ABSENT_TEXT ": mount its disk, or if this is its new disk, create "
-                   "any file in it" EARLIER_FILES_TEXT,
-                   job->place);
+                   "%s %s: mount its disk, or if this is its new disk, create "
+                   "any file in it%s" EARLIER_FILES_TEXT,
+                   job->place, unmounted ? DISK_UNMOUNTED_TEXT : DISK_OTHER_TEXT,
+                   unmounted ? " and name it again with project set --directory" : "");
     }
     known_disk_remember(job->data, job->place);
     return true;
@@ -394,7 +402,7 @@ static bool place_there(const struct artifact_job *job, struct artifact_verdict 
     if (r < 0 && r != -ENOENT && r != -ENOTDIR) {
         return say_failed(out, r, "stat", job->place);
     }
-    bool other_disk = job->data != NULL && known_disk_is_absent(job->data, job->place);
+    bool other_disk = job->data != NULL && known_disk_check(job->data, job->place) != DISK_PRESENT;
     return say(out, ARTIFACT_RETRY, "",
                "the directory %s does not exist: mount its disk, or create it%s", job->place,
                other_disk ? EARLIER_FILES_TEXT : "");

@@ -67,6 +67,72 @@ def test_a_volume_of_a_container_is_absent_although_it_is_a_mount_point(mounts, 
     assert ABSENT in server.cli("backup", volume, check=1).stderr
 
 
+@pytest.mark.parametrize("kind", ["ext4", "tmpfs"])
+def test_nothing_below_a_mount_point_hides_that_its_disk_is_absent(mounts, server, workdir, kind):  # noqa: F811
+    point, copies = workdir / "point", workdir / "copies"
+    point.mkdir()
+    server.cli("backup", point / "backups", check=0)
+    shutil.copytree(point, copies)
+    for name in "new", "larger":
+        mounts.mount(point, *(["tmpfs", "-t", "tmpfs"] if kind == "tmpfs" else [mounts.image(name)]))
+        shutil.copytree(copies, point, dirs_exist_ok=True)
+        server.cli("backup", point / "backups", check=0)
+        mounts.unmount(point)
+        for folder in "backups", "2027/01/08":
+            (point / folder).mkdir(parents=True, exist_ok=True)
+            assert "nothing is mounted" in server.cli("backup", point / folder, check=1).stderr
+    server.cli("backup", workdir / "point2", check=0)
+    server.cli("backup", point / "backups", "--replace", check=0)
+    server.cli("backup", point / "2027/01/08", check=0)
+
+
+def test_leftovers_below_a_mount_point_take_no_files(world):
+    place, image = world.workdir / "films", world.mounts.image("disk")
+    place.mkdir()
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key")
+    delivered(world, place)
+    world.mounts.mount(place, image)
+    (place / "copied").touch()
+    delivered(world, place)
+    world.mounts.unmount(place)
+    file = world.accept(place, name="a.bin")
+    wait_absent(world, file)
+    assert "project set --directory" in str(world.delivery(file)) and not (place / file.id).exists()
+    world.mounts.mount(place, image)
+    world.cli("park", "retry", file.id)
+    world.check_delivered(file, place)
+
+
+def overlay(mounts, point):  # noqa: F811
+    layers = {name: mounts.workdir / name for name in ("lowerdir", "upperdir", "workdir")}
+    for path in layers.values():
+        path.mkdir()
+    return mounts.mount(point, "overlay", "-t", "overlay", "-o", ",".join(f"{name}={path}" for name, path in layers.items()))
+
+
+def test_a_containers_own_layer_takes_no_backup_and_no_file(world):
+    place = world.workdir / "films"
+    place.mkdir()
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key")
+    overlay(world.mounts, place)
+    for options in [], ["--replace"]:
+        assert "use a volume" in world.server.cli("backup", place / "backups", *options, check=1).stderr
+    wait_for(lambda: ("backup_failing", "local") in problems(world.server))
+    refused = world.server.cli("project", "create", "other", "--directory", place)
+    assert refused.returncode != 0 and "use a volume" in refused.stderr
+    file = world.accept(place, name="a.bin")
+    wait_for(lambda: "use a volume" in str(world.delivery(file)))
+    assert not any(place.iterdir())
+
+
+def test_data_on_an_overlay_may_have_backups_and_destinations_beside_it(mounts, make_server, workdir):  # noqa: F811
+    root = overlay(mounts, workdir / "root")
+    server = make_server(name="root/data")
+    (root / "films").mkdir()
+    server.cli("project", "create", "films", "--directory", root / "films", check=0)
+    server.cli("backup", root / "backups", check=0)
+
+
 def test_files_wait_for_their_disk(world):
     image = world.mounts.image("disk")
     place = world.mounts.mount(world.workdir / "films", image)
@@ -85,6 +151,7 @@ def test_files_wait_for_their_disk(world):
     file = world.accept(place, name="a.bin")
     wait_absent(world, file)
     (place / "new-disk").touch()
+    world.cli("project", "set", "films", "--directory", place)
     world.cli("park", "retry", file.id)
     world.check_delivered(file, place)
     (place / "new-disk").unlink()
