@@ -94,6 +94,7 @@ def test_every_route_matches_its_description(server, workdir):
     assert "artifact-receipt" in call("send-upload", 204, b"b", **tus, id=kept, Upload_Offset=1).headers
     call("get-receipt", 200, id=kept)
     call("get-signed-receipt", 200, id=kept)
+    assert len(call("check-uploads", 200, {"project": "files", "object_ids": [kept, "0" * 32]}).json["files"]) == 2
     unwanted = call("create-upload", 201, **tus, project="files", Upload_Defer_Length=1).headers["location"]
     call("cancel-upload", 204, **tus, id=unwanted.split("/")[-1])
     assert succeeded == set(operations)
