@@ -177,6 +177,12 @@ test('a webhook says that all deliveries are paused, and a key names the webhook
   await reads(dialog.locator('.name'), 'Orders');
   await audit('revoke');
   await click('Cancel');
+  await server.cli('key', 'create', 'shop', '--name', 'ops', '--scopes', 'project:manage');
+  await until('both keys', async () => (await rows.filter({ hasText: 'ops' }).count()) === 2);
+  await pressButton('Revoke', rows.filter({ hasText: 'ops' }).first());
+  await see('Requests that use this key fail', dialog);
+  assert.equal(await dialog.locator('.name').count(), 0, 'a namesake has no webhook');
+  await click('Cancel');
 });
 
 test('the Files tab opens with the cause and the number of files that wait, for every role', async () => {

@@ -156,17 +156,17 @@ export function createLink(project) {
 }
 
 /**
- * The names of the webhooks and exports that use a key's rights. They know the key only by its name.
+ * The names of the webhooks and exports that use a key's rights.
  * @param {string} project @param {import('./api.js').Json} key @returns {Promise<string[]>}
  */
-async function pipelinesOf(project, { name, scopes }) {
+async function pipelinesOf(project, { id, scopes }) {
   if (!scopes.includes('project:manage') && !scopes.includes('instance:admin')) return [];
   /** @type {import('./api.js').Json[]} */
   const pipelines = (
     await api(`${projectPath(project)}/pipelines`, { query: { limit: PIPELINES_MAX } })
   ).pipelines;
   return pipelines
-    .filter(({ creator, reason }) => creator === name && reason !== 'grant_revoked')
+    .filter(({ creator_key_id: keyId, reason }) => keyId === id && reason !== 'grant_revoked')
     .map(pipelineTitle);
 }
 
