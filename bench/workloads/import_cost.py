@@ -33,19 +33,29 @@ def as_posthog(event: Record) -> Record:
             "person_id": str(uuid.uuid5(uuid.NAMESPACE_DNS, user))}
 
 
+def renamed(properties: Record, names: dict[str, str]) -> Record:
+    return {names.get(name, name): value for name, value in properties.items()}
+
+
 def as_mixpanel(event: Record) -> Record:
-    properties = event["properties"]
+    properties = renamed(event["properties"], {"$host": "current_domain", "$pathname": "current_url_path",
+                                               "$device_type": "$device"})
     return {"event": "$mp_web_page_view" if event["event"] == "$pageview" else event["event"], "properties": {
         **properties, "time": int(datetime.datetime.fromisoformat(event["timestamp"]).timestamp()),
         "distinct_id": "$device:" + properties["$device_id"], "mp_lib": "web"}}
 
 
 def as_amplitude(event: Record) -> Record:
-    properties = event["properties"]
-    return {"uuid": event["uuid"], "event_time": event["timestamp"], "user_id": None,
+    properties = renamed(event["properties"], {
+        "$current_url": "[Amplitude] Page Location", "$host": "[Amplitude] Page Domain",
+        "$pathname": "[Amplitude] Page Path", "$referrer": "referrer", "$referring_domain": "referring_domain"})
+    fields = {field: properties.pop(name, None) for field, name in (
+        ("device_id", "$device_id"), ("os_name", "$browser"), ("os_version", "$os_version"), ("device_family", "$os"),
+        ("device_type", "$device_type"))}
+    return {"uuid": event["uuid"], "event_time": event["timestamp"], "user_id": None, "platform": "Web", **fields,
             "event_type": "[Amplitude] Page Viewed" if event["event"] == "$pageview" else event["event"],
-            "device_id": properties["$device_id"], "session_id": uuid.UUID(properties["$session_id"]).int >> 80,
-            "library": "amplitude-ts/2.11.0", "event_properties": properties, "user_properties": {}}
+            "session_id": uuid.UUID(properties["$session_id"]).int >> 80, "library": "amplitude-ts/2.11.0",
+            "event_properties": properties, "user_properties": {}}
 
 
 FORMATS = {"posthog": as_posthog, "mixpanel": as_mixpanel, "amplitude": as_amplitude}
