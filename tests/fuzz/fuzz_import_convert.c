@@ -59,12 +59,18 @@ static bool add_row(void *ctx, const struct import_row *row)
     return r->table.problem == NULL;
 }
 
+static char decimal_mark(void *, size_t column)
+{
+    return ".,"[column % 3];
+}
+
 static struct buf read_csv(struct slice text, size_t step)
 {
     struct reader *r = calloc(1, sizeof *r);
 
     ensure(r != NULL);
     r->table.id_name = "distinct_id";
+    r->table.decimal_mark = decimal_mark;
     r->csv.emit = add_row;
     r->csv.ctx = r;
     for (size_t at = 0; at < text.len; at += step) {

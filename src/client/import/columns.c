@@ -42,51 +42,44 @@ static bool is_guarded(struct slice cell)
     return cell.ptr[0] == '\'' && import_cell_span(slice_from(cell, 1), "+-=@") > 0;
 }
 
-static const char *describe_ambiguous(struct import_table *t, struct slice cell,
-                                      const char *reading)
-{
-    (void)snprintf(t->message, sizeof t->message,
-                   "%.*s is ambiguous, and is read as %s; save numbers with a decimal point, "
-                   "without thousands separators, and with commas between cells",
-                   (int)text_shorten(cell, 60).len, cell.ptr, reading);
-    return t->message;
-}
-
 /* As text, the cell is kept as it was written. As a number, it may be 1,000 times too low. */
-static void note_ambiguous(struct writer *w, struct import_column *c, struct slice cell,
-                           bool is_text)
+static void note_ambiguous(struct writer *w, struct slice cell, bool is_text)
 {
     struct import_table *t = w->table;
 
-    if (is_text && !t->warned_of_numbers) {
+    if (is_text && t->warned_of_numbers) {
+        return;
+    }
+    (void)snprintf(is_text ? t->message : t->guess, sizeof t->message,
+                   "%.*s is ambiguous, and is read as %s; save numbers with a decimal point, "
+                   "without thousands separators, and with commas between cells",
+                   (int)text_shorten(cell, 60).len, cell.ptr,
+                   is_text ? "text" : "a decimal fraction");
+    if (is_text) {
         t->warned_of_numbers = true;
-        t->warning = describe_ambiguous(t, cell, "text");
-    } else if (!is_text && !c->has_guess) {
-        (void)snprintf(c->guess, sizeof c->guess, "%.*s", (int)cell.len, cell.ptr);
-        c->guess_line = w->row->line;
-        w->out->has_guess = true;
+        t->warning = t->message;
+    } else {
+        w->out->guess = t->guess;
     }
 }
 
-void import_table_count_guesses(struct import_table *t, uint64_t line)
+/* Replaces the value from `start` on if other cells of its column show how to read it. */
+static void settle_number(struct writer *w, const struct import_column *c, size_t start)
 {
-    for (struct import_column *c = t->column; c < t->column + t->count; c++) {
-        c->has_guess |= c->guess_line == line;
+    const struct import_table *t = w->table;
+    struct slice cell = w->row->cell[c->index];
+    struct buf *b = &w->out->text;
+    size_t end = b->len;
+    char mark = t->decimal_mark != nullptr ? t->decimal_mark(t->ctx, c->index) : '\0';
+
+    b->len = start;
+    if (mark == '\0' || !import_cell_put_number(b, cell, mark)) {
+        b->len = end;
+        note_ambiguous(w, cell, slice_starts(slice_from(buf_slice(b), start), SLICE("\"")));
     }
 }
 
-const char *import_table_open_guess(struct import_table *t, uint64_t *line)
-{
-    for (const struct import_column *c = t->column; c < t->column + t->count; c++) {
-        if (c->has_guess && (c->has_decimal_comma || !c->has_decimal_point)) {
-            *line = c->guess_line;
-            return describe_ambiguous(t, slice_cstr(c->guess), "a decimal fraction");
-        }
-    }
-    return nullptr;
-}
-
-static void put_cell(struct writer *w, struct import_column *c)
+static void put_cell(struct writer *w, const struct import_column *c)
 {
     struct slice cell = w->row->cell[c->index];
     struct buf *b = &w->out->text, *identity = &w->out->scratch;
@@ -100,18 +93,12 @@ static void put_cell(struct writer *w, struct import_column *c)
         json_put_string(b, slice_cstr(when));
     } else if (c->role == VALUE || c->role == OBJECT) {
         ambiguous = import_cell_put(b, cell, w->row->delimiter);
-        char mark = w->row->delimiter != ',' ? import_cell_decimal_mark(cell) : '\0';
-        c->has_decimal_point |= mark == '.';
-        c->has_decimal_comma |= mark == ',';
     } else {
         json_put_string(b, cell);
     }
     struct slice value = slice_from(buf_slice(b), start);
     if (c->role == OBJECT && !slice_starts(value, SLICE("{"))) {
         w->invalid = "properties must be a JSON object";
-    }
-    if (ambiguous) {
-        note_ambiguous(w, c, cell, slice_starts(value, SLICE("\"")));
     }
     if (!w->has_uuid) {
         for (size_t i = 0; i < c->path.len; i++) {
@@ -121,7 +108,11 @@ static void put_cell(struct writer *w, struct import_column *c)
         buf_put_slice(identity, import_cell_shortest(value));
         buf_put_char(identity, '\0');
     }
-    if (t->is_posthog && is_guarded(cell)) { /* the UUID is that of the cell as written */
+    /* The UUID is that of the cell as it reads alone, so that other rows cannot change it. */
+    if (ambiguous) {
+        settle_number(w, c, start);
+    }
+    if (t->is_posthog && is_guarded(cell)) {
         b->len = start;
         json_put_string(b, slice_from(cell, 1));
     }
@@ -134,7 +125,7 @@ static struct slice key_at(const struct import_column *c, size_t offset)
     return text_take_until(&rest, SEPARATOR);
 }
 
-static bool is_list(struct import_column *const *c, size_t count, size_t offset)
+static bool is_list(const struct import_column *const *c, size_t count, size_t offset)
 {
     uint64_t next = 0, index;
 
@@ -148,8 +139,8 @@ static bool is_list(struct import_column *const *c, size_t count, size_t offset)
 }
 
 /* Appends the contents of an object or array: columns whose paths are equal up to `offset`. */
-static void put_level(struct writer *w, struct import_column *const *c, size_t count, size_t offset,
-                      bool named)
+static void put_level(struct writer *w, const struct import_column *const *c, size_t count,
+                      size_t offset, bool named)
 {
     struct buf *b = &w->out->text;
 
@@ -192,7 +183,7 @@ static const char *convert(struct import_table *t, const struct import_row *row,
     struct uuid uuid;
     size_t count = 0;
 
-    for (struct import_column *c = t->column; c < t->column + t->count; c++) {
+    for (const struct import_column *c = t->column; c < t->column + t->count; c++) {
         struct slice cell = row->cell[c->index];
 
         if (c->path.len > 0 && cell.len > 0) {

@@ -74,7 +74,7 @@ void import_line_clear(struct import_line *line)
     line->counts_copies = false;
     line->is_plain_csv = false;
     line->has_own_id = false;
-    line->has_guess = false;
+    line->guess = NULL;
     line->deleted = false;
 }
 

@@ -1,5 +1,5 @@
-/* Converts other services' records to lines for the import endpoint. A line depends only on its
- * record. The inputs of a derived UUID must never change, or a repeated import doubles events. */
+/* Converts other services' records to lines for the import endpoint. A derived UUID depends only on
+ * its record. Its inputs must never change, or a repeated import doubles events. */
 #ifndef CLIENT_IMPORT_CONVERT_H
 #define CLIENT_IMPORT_CONVERT_H
 
@@ -37,7 +37,7 @@ struct import_line {
     bool counts_copies;   /* with lacks_id: the service counts equal records as separate events */
     bool is_plain_csv;    /* no known service wrote it, so its URLs are not masked */
     bool has_own_id;      /* the UUID is from a table that no known service wrote */
-    bool has_guess;       /* a number could be read in two ways (table.h) */
+    const char *guess;    /* says which value could be read in two ways, or is NULL */
     bool deleted;         /* the service marks the record as deleted, so `text` is empty */
 };
 /* Empties it for the next record. */

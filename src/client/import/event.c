@@ -287,10 +287,3 @@ const char *import_event_rewrite(const struct import_options *o, struct import_l
     event->text = buf_slice(&line->rewritten);
     return NULL;
 }
-
-bool import_event_is_valid(const struct import_options *o, const struct import_event *event)
-{
-    struct uuid uuid;
-
-    return !import_preview_uuid(o->project, o->source, event->text, &uuid) || !uuid_is_zero(&uuid);
-}

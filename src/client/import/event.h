@@ -45,11 +45,9 @@ static inline bool import_options_shift(const struct import_options *o)
  * These two return NULL, or why the line is invalid. */
 const char *import_event_read(const struct import_options *o, struct slice record,
                               struct import_line *line, struct import_event *out);
-/* Applies --timezone, --id, --attempt, event->copy and the masks to event->text, which may then be in
- * line->rewritten. */
+/* Applies --timezone, --id, --attempt, event->copy and the masks to event->text, which may then be
+ * in line->rewritten. */
 const char *import_event_rewrite(const struct import_options *o, struct import_line *line,
                                  struct import_event *event);
-/* After that. The server rejects an invalid row, so nothing about it is guessed. */
-bool import_event_is_valid(const struct import_options *o, const struct import_event *event);
 
 #endif

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/text.h"
+#include "client/import/marks.h"
 #include "client/import/split.h"
 #include "client/import/table.h"
 #include "client/import/zip.h"
@@ -21,16 +22,19 @@
 struct file {
     struct import_files *run;
     const char *name;
-    struct buf start; /* the text that is held until the format is known */
-    bool was_pipe;    /* or standard input */
+    int fd;                             /* unless it is a member */
+    const struct import_member *member; /* of an archive, or null */
+    struct buf start;                   /* the text that is held until the format is known */
+    bool was_pipe;                      /* or standard input */
     bool detected;
     bool cr_lines; /* lines end in a carriage return alone */
     struct import_split split;
     const char *service; /* NULL until a record or the header shows it */
     import_convert_fn *convert;
     struct import_line converted;
-    struct import_csv *csv; /* these two are NULL for JSON */
+    struct import_csv *csv; /* these three are NULL for JSON */
     struct import_table *table;
+    struct import_marks *marks;
     struct import_repeats copies;
     uint64_t line, left_out;
     struct progress progress;
@@ -38,6 +42,14 @@ struct file {
     char error_response[400];
     bool has_events, has_id_column;
 };
+
+int import_reopen(int fd)
+{
+    char path[64];
+
+    (void)snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
+    return os_open(path, O_RDONLY, 0);
+}
 
 void import_files_report(struct import_files *run, const struct err *e)
 {
@@ -110,9 +122,6 @@ static const char *add_line(struct file *f, struct slice record, struct err *e)
     if (event.found && run->inspects) {
         import_warnings_add(run->warnings, f->name, f->line, &f->converted, &event);
         import_effects_add(run->effects, f->name, f->line, &event);
-        if (f->converted.has_guess && import_event_is_valid(run->options, &event)) {
-            import_table_count_guesses(f->table, f->line);
-        }
     }
     if (run->is_check) {
         return NULL;
@@ -196,6 +205,7 @@ static bool add_row(void *ctx, const struct import_row *row)
     f->service = t->format;
     f->problem = t->problem;
     if (t->convert != NULL && !f->has_events) { /* this row is the header */
+        f->marks->header_line = row->line;
         f->has_events = true;
         f->has_id_column = t->id_index != SIZE_MAX;
         check_id_column(f);
@@ -207,15 +217,53 @@ static bool add_row(void *ctx, const struct import_row *row)
     return submit(f, &(struct buf){0}, invalid);
 }
 
+static int read_marks(struct file *f, struct err *e)
+{
+    struct text_file *text = nullptr;
+    struct zip_file *member = nullptr;
+    int fd = -1, r;
+
+    if (f->member != nullptr) {
+        r = import_zip_reopen(f->member, &text, &member, e);
+    } else {
+        fd = import_reopen(f->fd);
+        r = fd < 0 ? err_os(e, fd, "open", f->name) : text_file_open(&text, fd, f->name, e);
+    }
+    r = r != 0 ? r : import_marks_read(f->marks, text, e);
+    text_file_close(text);
+    import_zip_close(member);
+    if (fd >= 0) {
+        (void)os_close(fd);
+    }
+    return r;
+}
+
+/* Few files have an ambiguous number, so only those are read once more. */
+static char find_decimal_mark(void *ctx, size_t column)
+{
+    struct file *f = ctx;
+    struct err e = {};
+
+    if (!f->marks->is_read && read_marks(f, &e) != 0) {
+        output_error(IMPORT_VERB, "%s", e.text);
+        f->run->stopped = true;
+    }
+    f->marks->is_read = true;
+    return import_marks_of(f->marks, column, f->csv->row.delimiter);
+}
+
 static void start_csv(struct file *f, struct slice start)
 {
     f->table = calloc(1, sizeof *f->table);
-    f->csv = f->table != NULL ? calloc(1, sizeof *f->csv) : NULL;
+    f->marks = calloc(1, sizeof *f->marks);
+    f->csv = f->table != NULL && f->marks != NULL ? calloc(1, sizeof *f->csv) : NULL;
     if (f->csv == NULL) {
         f->problem = "skipped: out of memory";
         return;
     }
     f->table->id_name = f->run->options->id;
+    f->table->decimal_mark = find_decimal_mark;
+    f->table->ctx = f;
     f->csv->emit = add_row;
     f->csv->ctx = f;
     import_csv_add(f->csv, start);
@@ -334,17 +382,6 @@ static void report_skipped(struct file *f)
     }
 }
 
-/* Any later cell of its column may settle a number, so this waits for the end of the file. */
-static void report_guess(struct file *f)
-{
-    uint64_t line = 0;
-    const char *guess = f->csv != nullptr ? import_table_open_guess(f->table, &line) : nullptr;
-
-    if (guess != nullptr) {
-        import_messages_doubt(&f->run->totals->messages, f->name, line, "%s", guess);
-    }
-}
-
 /* `r` and `e` are the result of reading it. */
 static void end_file(struct file *f, int r, struct err *e)
 {
@@ -367,7 +404,6 @@ static void end_file(struct file *f, int r, struct err *e)
     } else if (!run->is_check) {
         report_skipped(f);
     }
-    report_guess(f);
     import_warnings_end_file(run->warnings);
     run->files++;
     run->manifests += f->split.format == IMPORT_MANIFEST;
@@ -378,6 +414,7 @@ static void end_file(struct file *f, int r, struct err *e)
     }
     free(f->csv);
     free(f->table);
+    free(f->marks);
     import_repeats_close(&f->copies);
     import_split_free(&f->split);
     import_line_free(&f->converted);
@@ -391,6 +428,7 @@ static bool read_member(void *ctx, const struct import_member *m)
     struct file f;
 
     start_file(&f, run, m->name);
+    f.member = m;
     if (m->text != NULL) {
         end_file(&f, read_text(&f, m->text, m->size, &e), &e);
     }
@@ -415,6 +453,7 @@ void import_files_read(struct import_files *run, int fd, const char *name, bool 
         (void)os_pread_full(fd, magic, sizeof magic, 0); /* read_text reports a failure */
     }
     start_file(&f, run, name);
+    f.fd = fd;
     f.was_pipe = was_pipe;
     if (memcmp(magic, "PK\3\4", sizeof magic) == 0 || memcmp(magic, "PK\5\6", sizeof magic) == 0) {
         if (import_zip_read(fd, name, read_member, run, &e) != 0) {

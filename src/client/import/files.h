@@ -32,6 +32,8 @@ struct import_files {
 
 /* Reads a regular file, which may be a ZIP archive. A pipe's copy must not be empty. */
 void import_files_read(struct import_files *run, int fd, const char *name, bool was_pipe);
+/* Opens a regular file again, at its start. Returns a descriptor or -errno. */
+int import_reopen(int fd);
 /* Reports and counts a file that cannot be read. */
 void import_files_report(struct import_files *run, const struct err *e);
 

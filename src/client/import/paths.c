@@ -101,14 +101,11 @@ static void read_folder(struct import_files *run, const char *path, struct folde
     buf_free(&folder->names);
 }
 
-/* Each pass opens the copy anew, which starts at its beginning. */
 static void read_copy(struct import_files *run, const struct import_path *input)
 {
-    char path[64];
+    int fd = import_reopen(input->copy);
     struct err e = {};
 
-    (void)snprintf(path, sizeof path, "/proc/self/fd/%d", input->copy);
-    int fd = os_open(path, O_RDONLY, 0);
     if (fd < 0) {
         (void)err_os(&e, fd, "open the copy of", input->name);
         import_files_report(run, &e);

@@ -11,16 +11,14 @@ struct import_column {
     size_t index;      /* in the row */
     int role;          /* defined by the format */
     bool is_id;
-    /* Between tabs or bars, 1.234 is read as a fraction. Other cells may show that this is right. */
-    bool has_decimal_point, has_decimal_comma;
-    bool has_guess; /* a row that is imported has such a cell: the next two */
-    char guess[sizeof "-123.456"];
-    uint64_t guess_line;
 };
 
-/* Set the first field and zero the others. */
+/* Set the first three fields and zero the others. */
 struct import_table {
     const char *id_name; /* the column that --id names, or NULL */
+    /* As import_marks_of. It is called only for an ambiguous number, and may be null. */
+    char (*decimal_mark)(void *ctx, size_t column);
+    void *ctx;
     size_t id_index;     /* its place in the row; SIZE_MAX if the header lacks it */
     const char *format;  /* NULL until the header is found */
     const char *problem; /* what the file is, if it cannot be imported */
@@ -33,18 +31,14 @@ struct import_table {
     bool is_posthogs_own; /* it has columns that only PostHog writes, so its times are UTC */
     bool is_posthog, warned_of_zeros, warned_of_numbers;
     struct buf names, paths, escaped;
-    char message[300];
+    char message[300], guess[300];
     struct import_column column[IMPORT_COLUMNS_MAX];
-    struct import_column *filled[IMPORT_COLUMNS_MAX]; /* scratch for import_columns */
+    const struct import_column *filled[IMPORT_COLUMNS_MAX]; /* scratch for import_columns */
 };
 
 /* Returns NULL, or why the row is invalid. `out` stays empty for a title or a header. */
 const char *import_table_add(struct import_table *t, const struct import_row *row,
                              struct import_line *out);
-/* Says that the row at this line, which has import_line.has_guess, is imported. */
-void import_table_count_guesses(struct import_table *t, uint64_t line);
-/* After the last row: NULL, or which number at *line could still be read in two ways. */
-const char *import_table_open_guess(struct import_table *t, uint64_t *line);
 /* Sets t->problem if there was no header. */
 void import_table_end(struct import_table *t);
 void import_table_free(struct import_table *t);

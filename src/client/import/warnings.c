@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "client/import/cell.h"
+#include "client/import/preview.h"
 #include "events/ingest/identity.h"
 #include "events/ingest/internal.h"
 #include "term/output.h"
@@ -49,6 +50,15 @@ static void check_fraction(struct import_warnings *w, struct slice id)
     }
 }
 
+/* The server rejects an invalid row, so nothing about it is guessed. */
+static bool is_valid(const struct import_warnings *w, const struct import_event *event)
+{
+    struct uuid uuid;
+
+    return !import_preview_uuid(w->options->project, w->options->source, event->text, &uuid) ||
+           !uuid_is_zero(&uuid);
+}
+
 /* Returns the first row that had the event's identity: its own, if `repeats` is 0. */
 static struct import_sighting remember(struct import_warnings *w, const struct import_event *event,
                                        uint32_t checksum)
@@ -85,7 +95,7 @@ static void check_repeat(struct import_warnings *w, const struct import_event *e
     char of_file[320] = "";
 
     if (first.repeats == 0 || (has_id && first.checksum == checksum) || f->warned_of_repeat ||
-        !import_event_is_valid(w->options, event)) {
+        !is_valid(w, event)) {
         return;
     }
     f->warned_of_repeat = true;
@@ -190,7 +200,7 @@ static void check_times(struct import_warnings *w, const struct import_event *ev
     if (event->processed_us != 0) {
         check_shift(w, event);
     } else if (event->clock == IMPORT_CLOCK_UNKNOWN && w->options->timezone == NULL &&
-               !w->file.warned_of_times && import_event_is_valid(w->options, event)) {
+               !w->file.warned_of_times && is_valid(w, event)) {
         w->file.warned_of_times = true;
         import_messages_doubt(
             w->messages, w->file.name, w->file.line,
@@ -221,6 +231,10 @@ void import_warnings_add(struct import_warnings *w, const char *file, uint64_t l
     w->file.line = line;
     check_ids(w, converted, event);
     check_times(w, event);
+    if (converted->guess != NULL && !w->file.warned_of_guess && is_valid(w, event)) {
+        w->file.warned_of_guess = true;
+        import_messages_doubt(w->messages, file, line, "%s", converted->guess);
+    }
 }
 
 void import_warnings_end_file(struct import_warnings *w)

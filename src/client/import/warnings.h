@@ -19,7 +19,7 @@ struct import_warnings {
     struct import_file_warnings {
         const char *name;
         uint64_t line;
-        bool warned_of_ids, warned_of_times, warned_of_fraction, warned_of_repeat;
+        bool warned_of_ids, warned_of_times, warned_of_fraction, warned_of_repeat, warned_of_guess;
         bool is_named; /* in file_names, at name_offset */
         size_t name_offset;
         uint64_t processed, shifted; /* Mixpanel's rows with a processing time, and far from it */

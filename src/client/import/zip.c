@@ -35,6 +35,26 @@ static zip_file_t *open_verified(zip_t *zip, uint64_t index, struct import_membe
     return again;
 }
 
+int import_zip_reopen(const struct import_member *m, struct text_file **text,
+                      struct zip_file **file, struct err *e)
+{
+    *file = zip_fopen_index(m->archive, m->index, 0);
+    int r = *file != nullptr ? text_file_open(text, -1, m->name, e)
+                             : err_set(e, ERR_IO, "cannot read %.300s again: %s", m->name,
+                                       zip_strerror(m->archive));
+    if (r == 0) {
+        text_file_set_source(*text, read_member, *file);
+    }
+    return r;
+}
+
+void import_zip_close(struct zip_file *file)
+{
+    if (file != nullptr) {
+        (void)zip_fclose(file);
+    }
+}
+
 static bool is_metadata(const char *name)
 {
     const char *base = strrchr(name, '/') + 1;
@@ -61,7 +81,7 @@ int import_zip_read(int fd, const char *name, bool (*fn)(void *ctx, const struct
     }
     for (uint64_t i = 0; more && i < (uint64_t)zip_get_num_entries(zip, 0); i++) {
         const char *inner = zip_get_name(zip, i, 0);
-        struct import_member m = {.name = path};
+        struct import_member m = {.name = path, .archive = zip, .index = i};
 
         (void)snprintf(path, sizeof path, "%.1000s/%.1000s", name, inner != NULL ? inner : "?");
         zip_file_t *file = is_metadata(path) ? NULL : open_verified(zip, i, &m);
@@ -72,9 +92,7 @@ int import_zip_read(int fd, const char *name, bool (*fn)(void *ctx, const struct
         empty &= is_folder || is_metadata(path);
         more = is_folder || fn(ctx, &m);
         text_file_close(m.text);
-        if (file != NULL) {
-            (void)zip_fclose(file);
-        }
+        import_zip_close(file);
     }
     zip_discard(zip);
     return empty ? err_set(e, ERR_UNSUPPORTED, "the archive %.200s has no files", name) : 0;

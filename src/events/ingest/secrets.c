@@ -1,4 +1,4 @@
-/* A masked value is lost for good, so the less a name proves, the more random its value must look. */
+/* A masked value is lost for good, so the less a name proves, the more random a value must be. */
 #include "events/ingest/secrets.h"
 
 #include "base/hash.h"
@@ -88,7 +88,7 @@ bool secret_has_any_characters(enum secret_kind kind)
 
 enum character : unsigned char { SMALL, CAPITAL, DIGIT, SEPARATOR, OTHER, CHARACTER_KINDS };
 
-/* A value, split into words and numbers at separators and where a capital follows a small letter. */
+/* A value, split into words and numbers at separators and at the capitals of camel case. */
 struct shape {
     size_t length, count[CHARACTER_KINDS];
     size_t words, numbers, vowels, rare_letters;

@@ -87,15 +87,33 @@ def test_a_guess_stores_nothing_until_it_is_confirmed(client, load_file, workdir
     assert totals[0] == rows and cause in messages
 
 
-@pytest.mark.parametrize("cells, settled", [
-    (["0.25", "1.234"], True), (["1.234", "12", "-1234.567"], True), (["1.234", "1,234.50"], True),
-    (["1.234", "2.500", "7"], False), (["1.234", "9,5"], False), (["0.25", "1.234", "1.234,50"], False),
-    (["1.234", "v1.5", "1.2.3"], False)])
-def test_one_clear_cell_settles_the_decimal_mark_of_its_column(client, workdir, cells, settled):
-    (workdir / "rows").write_text("event\tdistinct_id\ttimestamp\tother\tweight\n" + "".join(
-        f"e\tu{n}\t{AT}\t0.5\t{cell}\n" for n, cell in enumerate(cells)))
-    messages = run(client.server, client, workdir / "rows", check=0 if settled else 2)[1]
-    assert (f"rows:{cells.index('1.234') + 2}: 1.234 is ambiguous" in messages) != settled
+def column(delimiter, cells):
+    """The column `other` must settle nothing."""
+    rows = [("event", "distinct_id", "timestamp", "other", "weight"),
+            *(("e", f"u{n}", AT, "0.5", f'"{cell}"') for n, cell in enumerate(cells))]
+    return "Orders, weights\n" + "".join(delimiter.join(row) + "\n" for row in rows)
+
+
+@pytest.mark.parametrize("delimiter, values", [
+    ("\t", {"1.234": 1.234, "12": 12, "0.25": 0.25, "1,234": 1234}), ("|", {"-1.234": -1234, "9,5": 9.5}),
+    (";", {"1.234": 1234, "1,234": 1.234, "1.299,50": 1299.5, "1\xa0299,5": 1299.5, "1.234.567": 1234567}),
+    (",", {"1,234": 1234, "1,299.50": 1299.5, "1,234,567": 1234567})])
+def test_one_clear_cell_settles_the_decimal_mark_of_its_column(client, load_file, delimiter, values):
+    text = column(delimiter, values)
+    totals, messages = load_file(archive({"a.gz": gzip.compress(text.encode())}))
+    assert totals == (len(values), 0, 0) and "ambiguous" not in messages
+    assert load(client, text)[0] == (0, len(values), 0)
+    assert load(client, column(delimiter, list(values)[:1]), "--yes")[0] == (0, 1, 0), "other rows change no UUID"
+    client.settle()
+    stored = sorted(client.view("events"), key=lambda row: row["distinct_id"])
+    assert [json.loads(row["properties"])["weight"] for row in stored] == list(values.values())
+
+
+@pytest.mark.parametrize("delimiter, cells, code", [
+    ("\t", ["1.234", "2.500", "7"], 2), ("\t", ["1.234", "0.25", "9,5"], 2), ("\t", ["1.234", "v1.5", "1.2.3"], 2),
+    (",", ["1,234", "9,5"], 0), (";", ["1,2,3", "9,5"], 0)])
+def test_without_a_clear_mark_a_number_stays_ambiguous(load_file, delimiter, cells, code):
+    assert f"export:3: {cells[0]} is ambiguous" in load_file(column(delimiter, cells), check=code)[1]
 
 
 def test_all_causes_are_named_at_once_and_options_settle_them(load_file):
