@@ -138,7 +138,11 @@ function editDestination({ id, artifacts }, saved) {
       current.require_checksum,
     ),
     artifacts &&
-      h('p', { class: 'muted' }, 'Waiting files follow to a new directory or bucket. Delivered files stay where they are.'),
+      h(
+        'p',
+        { class: 'muted' },
+        'Waiting files follow to a new directory or bucket. Delivered files stay where they are.',
+      ),
   );
 }
 

@@ -27,6 +27,7 @@ import { bytes, count, number, relative } from './format.js';
 import { PAGE_ROWS, live, pagedTable, postButton } from './live.js';
 import { concernsFiles, problemList } from './problems.js';
 import { waitingFiles } from './project_files.js';
+import { routeParams, routePath, withParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {{ state: string, project: string, name: string }} Filter */
@@ -286,10 +287,7 @@ const deliveries = (signal, filter) =>
     whenEmpty: () =>
       filter.state || filter.name
         ? empty('No matching files', 'Try another name or state.')
-        : empty(
-            'No files yet',
-            'A project’s Files tab, under Manage, shows how to upload one.',
-          ),
+        : empty('No files yet', 'A project’s Files tab, under Manage, shows how to upload one.'),
   });
 
 /** Filters the list by name, or opens the file that an object ID names. @param {Filter} filter @param {() => void} restart */
@@ -298,6 +296,7 @@ function searchForm(filter, restart) {
     type: 'search',
     'aria-label': 'File name or object ID',
     placeholder: 'File name or object ID',
+    value: filter.name,
   });
   function find() {
     const text = input.value;
@@ -327,17 +326,25 @@ const stateChoice = (state, change) =>
 
 /** @type {import('./projects.js').Tab} */
 export function filesTab(signal, project) {
-  const filter = { state: '', project: project.id, name: '' };
+  const params = routeParams();
+  const filter = {
+    state: params.get('state') ?? '',
+    project: project.id,
+    name: params.get('name') ?? '',
+  };
   if (!can('deliveries:read')) return destinationCard(project);
   const list = deliveries(signal, filter);
-  const states = stateChoice('', (state) => {
-    filter.state = state;
+  /** @param {Partial<Filter>} [change] */
+  function choose(change) {
+    const { state, name } = Object.assign(filter, change);
+    history.replaceState(null, '', withParams(routePath(), { state, name }));
     list.restart();
-  });
+  }
+  const states = stateChoice(filter.state, (state) => choose({ state }));
   return [
     project.artifacts && waitingFiles(signal, project.id),
     destinationCard(project),
-    card({ title: 'Deliveries', actions: [states, searchForm(filter, list.restart)] }, list),
+    card({ title: 'Deliveries', actions: [states, searchForm(filter, choose)] }, list),
   ];
 }
 
@@ -347,19 +354,20 @@ export async function filesView(signal, [state = '']) {
   const archiving = projects.filter(
     ({ id, artifacts }) => artifacts.metadata_retention && (caller.project ?? id) === id,
   );
-  const filter = { state, project: '', name: '' };
+  const params = routeParams();
+  const filter = { state, project: params.get('project') ?? '', name: params.get('name') ?? '' };
   const list = deliveries(signal, filter);
-  /** @param {Partial<Filter>} change */
+  /** @param {Partial<Filter>} [change] */
   function choose(change) {
-    Object.assign(filter, change);
-    history.replaceState(null, '', `#/files/${filter.state}`);
+    const { project, name } = Object.assign(filter, change);
+    history.replaceState(null, '', withParams(`#/files/${filter.state}`, { project, name }));
     list.restart();
   }
   /** @type {[string, string][]} */
   const names = projects.map(({ id }) => [id, id]);
   const own = projects.some(({ id }) => id === caller.project) && caller.project;
   return [
-    pageHeader('Files', 'From upload to verified delivery.', searchForm(filter, list.restart)),
+    pageHeader('Files', 'From upload to verified delivery.', searchForm(filter, choose)),
     can('instance:admin') ? summary(signal) : own && waitingFiles(signal, own),
     card(
       {
@@ -367,7 +375,7 @@ export async function filesView(signal, [state = '']) {
         actions: [
           field(
             'Project',
-            select([['', 'All'], ...names], '', (project) => choose({ project })),
+            select([['', 'All'], ...names], filter.project, (project) => choose({ project })),
           ),
           stateChoice(state, (chosen) => choose({ state: chosen })),
         ],

@@ -50,5 +50,9 @@ export const waitingFiles = (signal, project) =>
       projectStatus(project, current),
       serverProblems(current),
     ]);
-    return [problemList([...general, ...problems].filter(concernsFiles)), files && [figures(files), latestRefusal(files)]];
+    return [
+      problemList([...general, ...problems].filter(concernsFiles)),
+      files && figures(files),
+      files && latestRefusal(files),
+    ];
   });

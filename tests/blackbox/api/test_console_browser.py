@@ -46,3 +46,9 @@ def test_typed_text_erasures_and_downloads_do_what_they_say(workdir):
 
 def test_the_status_is_true_and_a_download_equals_its_screen(workdir):
     run_in_chromium(workdir, "status.mjs")
+
+
+def test_the_upload_examples_work_as_printed(workdir):
+    subprocess.run([ROOT / "scripts/npm-install", "build/upload-app", "examples/upload-app"], check=True,
+                   timeout=HANG_SECONDS)
+    run_in_chromium(workdir, "uploads.mjs", CLIENT_MODULES=str(ROOT / "build/upload-app/node_modules"))
