@@ -158,9 +158,10 @@ endif
 # Neither -MMD nor ccache sees the files that the assembler embeds. #embed cannot be used inside a macro.
 $(B)/obj/console/console.o: $(wildcard src/console/web/*)
 $(B)/obj/api/operations/openapi.o: src/api/operations/openapi_routes.json
+$(B)/obj/events/ingest/site_script.o: src/events/ingest/site_script.js
 SQL_OBJ := $(patsubst src/%.sql,$(B)/obj/%.o,$(shell find src -name '*.sql'))
 $(SQL_OBJ): $(B)/obj/%.o: src/%.sql
-$(SQL_OBJ) $(B)/obj/console/console.o $(B)/obj/api/operations/openapi.o: export CCACHE_DISABLE = 1
+$(SQL_OBJ) $(B)/obj/console/console.o $(B)/obj/api/operations/openapi.o $(B)/obj/events/ingest/site_script.o: export CCACHE_DISABLE = 1
 $(B)/obj/cluster/pg.o: ALL_CFLAGS += $(LIBPQ_CFLAGS)
 $(B)/obj/base/blake3.o: ALL_CFLAGS += $(BLAKE3_CFLAGS)
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.c $(B)/flags

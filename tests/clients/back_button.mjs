@@ -1,7 +1,7 @@
 // A visitor of a site with ordinary pages follows a link and goes back, and the browser restores the page from memory.
 import assert from 'node:assert/strict'
 import { launch } from './browser.mjs'
-import { guideSnippet } from './printed.mjs'
+import { guideSnippet, siteTag } from './printed.mjs'
 import { NOT_AUTOMATED, startApp } from './router_app.mjs'
 import { HANG_MS, Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
@@ -16,9 +16,10 @@ standalone('back button: a restored page is a view, unless the site records its 
   const sites = [
     ['plain', '', '', ['list', 'item', 'list']],
     ['own', 'capture_pageview: false, capture_pageleave: true,\n', "posthog.capture('$pageview')", ['list', 'item']],
+    ['script', '', "window.posthog = { capture: (name) => tallyman.push(['track', name]) }", ['list', 'item', 'list']],
   ]
   for (const [name, options, script, expected] of sites) {
-    const snippet = guideSnippet(server.url, await server.project(name), options)
+    const snippet = (name === 'script' ? siteTag : guideSnippet)(server.url, await server.project(name), options)
     await server.cli('project', 'set', name, '--enrich')
     app.get(`/${name}/:page`, (_, res) => res.send(`<!doctype html><title>Shop</title>${snippet}<script>${script}
       addEventListener('pageshow', (event) => event.persisted && posthog.capture('restored'))</script><a href="item">Item</a>`))
@@ -40,6 +41,7 @@ standalone('back button: a restored page is a view, unless the site records its 
     const views = await stored('$pageview', expected.length)
     assert.deepEqual(views.map((view) => [view.$pathname, view.$geoip_country_code]),
       expected.map((path) => [`/${name}/${path}`, 'IN']))
+    assert.deepEqual(Object.keys(views.at(-1)).filter((key) => key.startsWith('$prev_pageview_')), [], 'each view is measured once')
     await page.close()
   }
   await browser.close()

@@ -7,9 +7,13 @@ const FENCE = /^ *```(\w*).*\n([^]*?)^ *```$/gm
 
 const read = (file) => fs.readFileSync(`${process.env.ROOT}/${file}`, 'utf8')
 
-// The guide's HTML snippet, with another line of options if one is given.
+const guideBlock = (text) => [...read('docs/guides/capture.md').matchAll(FENCE)].find(([, , code]) => code.includes(text))[2]
+
+export const siteTag = (url, token) => withToken(withAddress(guideBlock('/static/site.js'), url), token)
+
+// The guide's snippet of posthog-js, with another line of options if one is given.
 export function htmlSnippet(options = '') {
-  const [, , code] = [...read('docs/guides/capture.md').matchAll(FENCE)].find(([, language]) => language === 'html')
+  const code = guideBlock('/static/array.js')
   return options ? code.replace(/( +)defaults: .*\n/, (line, indent) => line + indent + options) : code
 }
 
@@ -22,6 +26,7 @@ function ofPage(where) {
     .filter(({ code }) => !code.includes('new EventSource(')) // reads the history, and sends nothing
     .filter(({ code }) => !code.includes('from "tallyman"')) // the history client has tests of its own
     .map(({ code }) => ({ code: /^\w+: /.test(code) ? htmlSnippet(code) : code }))
+    .map(({ code }) => ({ code: code.startsWith('(window.tallyman') ? `${guideBlock('/static/site.js')}<script>${code}</script>` : code }))
   // The manual prints the code that records views once, for the SDKs that need it.
   const router = snippets.find(({ code }) => code.includes('function recordView'))
   return snippets.filter((snippet) => snippet !== router)
@@ -43,17 +48,12 @@ export async function consoleSnippets(page, server, token, cookieless = false) {
   await page.goto(`${server.url}/console/`)
   const all = await page.evaluate(`import('./setup.js').then(({ setupTab }) => {
     const [card] = setupTab(undefined, { capture_token: '${token}', cookieless: ${cookieless} })
-    const [sdk, routes] = card.querySelectorAll('select')
-    const found = new Map()
-    for (const { value } of sdk.options) {
-      for (const route of routes.options) {
-        sdk.value = value
-        routes.value = route.value
-        routes.dispatchEvent(new Event('change'))
-        found.set(card.querySelector('pre').textContent, 'console: ' + value)
-      }
-    }
-    return [...found].map(([code, where]) => ({ where, code }))
+    const sdk = card.querySelector('select')
+    return [...sdk.options].map(({ value }) => {
+      sdk.value = value
+      sdk.dispatchEvent(new Event('change'))
+      return { where: 'console: ' + value, code: card.querySelector('pre').textContent }
+    })
   })`)
   return all.filter(({ where }) => !/, (Node\.js|Python)$/.test(where))
 }

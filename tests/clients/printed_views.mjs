@@ -9,11 +9,15 @@ const SITES_PER_REPORT = 10 // a list has at most 100 rows
 const VIEWS = `SELECT distinct_id, JSONExtractString(properties, if(type = 'page', 'path', '$pathname')) AS path
   FROM events WHERE event = '$pageview' OR type = 'page'`
 
-// posthog-js ignores canonical links, and has a snippet of its own for hash routes.
+// Only the SDKs of Segment and RudderStack read canonical links. A bundled posthog-js needs options for hash routes.
 function routingsOf({ code }) {
   if (code.includes('recordView')) return ['path', 'fixed', 'hash']
-  return /hash"?: ?true/.test(code) ? ['hash'] : ['path']
+  if (countsAnchors(code)) return ['hash']
+  return code.trimStart().startsWith('<script') ? ['path', 'hash'] : ['path']
 }
+
+const countsAnchors = (code) => /hash"?: ?true/.test(code)
+const storesNothing = (code) => code.includes('cookieless_mode') || (code.includes('/static/site.js') && !code.includes("'remember'"))
 
 standalone('printed snippets: each records every view of a single-page site and of a second visit', async (world) => {
   const server = new Tallyman(world.dir, 'printed')
@@ -24,7 +28,7 @@ standalone('printed snippets: each records every view of a single-page site and 
   const tab = await newVisitor('console', [])
   const printed = [...printedSnippets().filter((x) => !isUpload(x)), ...await consoleSnippets(tab, server, token)]
   const cookieless = (await consoleSnippets(tab, server, token, true)).filter(({ where }) => where.includes('PostHog'))
-  assert.deepEqual(cookieless.map(({ code }) => code.includes('cookieless_mode')), [true, true, true, true])
+  assert.deepEqual(cookieless.map(({ code }) => code.includes('cookieless_mode')), [true, true])
   printed.push(...cookieless)
   await tab.context().close()
   for (const place of ['README.md', 'docs/guides/capture.md', 'docs/guides/cookieless.md', 'scripts/demo', 'console']) {
@@ -57,10 +61,10 @@ standalone('printed snippets: each records every view of a single-page site and 
     }, { pause: 500 })
   }
   await step(({ page, root }) => page.goto(url + root), '')
-  await step(async ({ page, routing, code }) => {
+  await step(async ({ page, code }) => {
     await follow(page, 'pricing', 'pricing')
-    // With hash routes, posthog-js counts an anchor as a view, as the manual says.
-    if (routing !== 'hash' || code.includes('recordView')) await follow(page, 'faq')
+    // With its options for hash routes, posthog-js counts an anchor as a view, as the manual says.
+    if (!countsAnchors(code)) await follow(page, 'faq')
     await follow(page, 'signup', 'app')
     await page.goBack()
   }, 'pricing', 'signup', 'app', 'pricing')
@@ -69,7 +73,7 @@ standalone('printed snippets: each records every view of a single-page site and 
   for (const snippet of snippets) {
     const views = viewsOf(snippet)
     // A cookieless ID changes at midnight; cookieless.mjs tests it.
-    if (snippet.code.includes('cookieless_mode')) {
+    if (storesNothing(snippet.code)) {
       assert.deepEqual(await snippet.page.evaluate('[document.cookie, localStorage.length]'), ['', 0], snippet.where)
     } else {
       assert.equal(new Set(views.map((view) => view.distinct_id)).size, 1, `${snippet.where}: one visitor`)

@@ -322,16 +322,13 @@ export function analyticsTests() {
     assert.deepEqual(params(), { days: '90', event: 'signup' });
   });
 
-  test('cookieless mode has a switch, and traffic warns about visitors without a daily ID', async () => {
+  test('cookieless mode changes the snippet, and traffic warns about visitors without a daily ID', async () => {
     await open('projects');
     await click('New project');
     await dialog.getByLabel('ID', { exact: true }).fill('journal');
-    await dialog.getByLabel('Cookieless mode').check();
     await click('Create project');
-    await see("cookieless_mode: 'always'");
-    await click('Turn off');
-    await click('Turn off', dialog);
-    await see('Cookieless mode is off');
+    await choose('SDK', 'PostHog, HTML');
+    await see('It sets a cookie for a year');
     const { capture_token: token } = await server.api('/api/v1/projects/journal');
     await post('/capture', { api_key: token, ...view('$posthog_cookieless', '25T10:00', '/', { $cookieless_mode: true }) });
     await server.drained();
@@ -343,9 +340,10 @@ export function analyticsTests() {
     assert.equal(await hint('site'), null);
     await follow('Events');
     await see('Some cookieless visitors count as one');
+    await server.cli('project', 'set', 'journal', '--cookieless');
+    await page.reload();
     await open('projects/journal/setup');
-    await click('Turn on');
-    await click('Turn on', dialog);
+    await choose('SDK', 'PostHog, HTML');
     await see("cookieless_mode: 'always'");
     assert.match(await hint('journal'), /count as one/);
   });

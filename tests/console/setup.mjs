@@ -18,12 +18,14 @@ export function setupTests() {
   }));
   const isEnriched = async () => Boolean((await server.api('/api/v1/projects/atlas')).enrich);
 
-  test('setup: the HTML snippet is first, and no browser snippet sends an example event', async () => {
+  test('setup: the site script is first, and no browser snippet sends an example event', async () => {
     token = await server.project('atlas');
     await open('projects/atlas/setup');
     await see(token);
     const snippet = () => page.locator('pre').first().textContent();
-    assert.match(await snippet(), /^<script>/);
+    assert.equal(await snippet(), `<script async src="${server.url}/static/site.js?key=${token}"></script>`);
+    await see('The tag must not be a module');
+    await audit('setup-website');
     for (const sdk of ['PostHog, HTML', 'PostHog, browser', 'Segment, browser']) {
       await choose('SDK', sdk);
       assert.doesNotMatch(await snippet(), /\.(capture|track)\((?!'\$pageview'\))/, 'it sends no sample event');
@@ -49,7 +51,7 @@ export function setupTests() {
 
   test('setup: one click on the empty card gives new events a country', async () => {
     await open('projects/atlas/traffic');
-    await see(/new visits through PostHog’s SDKs an approximate country\. It also fills profiles/);
+    await see(/or PostHog’s SDKs an approximate country\. It also fills profiles/);
     await audit('no-countries');
     await click('Turn on countries');
     await see('from the visitor’s time zone');
@@ -73,6 +75,24 @@ export function setupTests() {
     await open('query/atlas');
     await click('Next pages');
     await shows(rows.locator('td'), ['/pricing', '2', '(exit)', '1', '/docs', '1']);
+  });
+
+  test('setup: a person’s page has only the visits of a daily ID in which they signed in', async () => {
+    const DAILY = '$posthog_cookieless';
+    const step = (minutes, event, user, properties) => ({
+      event, distinct_id: user, timestamp: new Date(Date.now() - 60000 * minutes),
+      properties: { $cookieless_mode: 'device', $ip: '203.0.113.1', $host: 'atlas.example', $raw_user_agent: 'Browser', ...properties },
+    });
+    await send([step(200, '$pageview', DAILY, { $pathname: '/someone-else' }), step(20, '$pageview', DAILY, { $pathname: '/before' }),
+      step(10, '$identify', 'ann', { $anon_distinct_id: DAILY }), step(9, '$pageview', 'ann', { $pathname: '/account' })]);
+    await server.cli('wait');
+    await open('projects/atlas/persons?id=ann');
+    await see('1. This page has only their visits with a sign-in.');
+    await see('/before');
+    const entries = await page.locator('.session li').allTextContents();
+    assert.deepEqual(entries.map((text) => text.includes('matched by address and browser')), [false, false, true]);
+    assert.doesNotMatch(await page.locator('main').textContent(), /someone-else|cookieless_/);
+    await audit('daily-ids');
   });
 
   test('setup: an email address stays on one line in the list of persons', async () => {

@@ -73,13 +73,13 @@ def events():
 
 
 def visit(token, event):
-    """Chromium opens a page with the snippet. It accepts only certificates of Caddy's authority."""
+    """Chromium opens a page with the site script. It accepts only certificates of Caddy's authority."""
     site = pathlib.Path("/tmp/site")
     site.mkdir(exist_ok=True)
-    # posthog-js ignores headless browsers by default.
-    snippet = SNIPPET.replace("tmc_…", token).replace("'http://127.0.0.1:8080'",
-                                                      f"'{URL}', opt_out_useragent_filter: true")
-    (site / "index.html").write_text(f"<!doctype html>{snippet}<script>posthog.capture('{event}')</script>")
+    tag = SNIPPET.replace("tmc_…", token).replace("http://127.0.0.1:8080", URL)
+    # The script ignores automated browsers, and a page on localhost unless the server is there too.
+    (site / "index.html").write_text("<!doctype html><script>delete Navigator.prototype.webdriver;"
+                                     f"window.tallyman = [['track', '{event}']]</script>{tag}")
     pin = sh(f"openssl x509 -in {AUTHORITY}/intermediate.crt -noout -pubkey | openssl pkey -pubin -outform der |"
              "openssl dgst -sha256 -binary | base64").strip()
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=site)
@@ -87,8 +87,9 @@ def visit(token, event):
         threading.Thread(target=pages.serve_forever, daemon=True).start()
         with running("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--no-first-run",
                      "--disable-background-networking", "--disable-component-update", "--remote-debugging-port=0",
+                     "--user-agent=Mozilla/5.0 Chrome/140", "--host-resolver-rules=MAP shop.test 127.0.0.1",
                      f"--user-data-dir=/tmp/profile-{event}", f"--ignore-certificate-errors-spki-list={pin}",
-                     f"http://127.0.0.1:{pages.server_port}/"):
+                     f"http://shop.test:{pages.server_port}/"):
             eventually(lambda: f'"{event}"' in events(), f"the browser's {event}")
         pages.shutdown()
 

@@ -54,7 +54,7 @@ static const struct {
     {"type", "The kind of call, such as capture, track, identify or page", NULL},
     {"event", "The event's name, such as $pageview", NULL},
     {"distinct_id", "The user or device, as the client identified it", NULL},
-    {"anonymous_id", "Segment's anonymousId, or empty", NULL},
+    {"anonymous_id", "Segment's anonymousId, the site script's daily ID, or empty", NULL},
     {"session_id", "The client's session, or empty", NULL},
     {"source", "The key's name, or a native request's source", NULL},
     {"message_id", "Segment's messageId, or empty", NULL},

@@ -6,7 +6,20 @@
 -- name: events
 (SELECT * FROM events WHERE (received_at, uuid) IN (
   SELECT received_at, uuid FROM events
-  WHERE distinct_id IN ({{IDs of the person}}) AND timestamp BETWEEN addDays({{since}}, -1) AND addDays({{until}}, 1)))
+  WHERE {{of the person}} AND (NOT startsWith(distinct_id, 'cookieless_') OR distinct_id = {{user}}
+    OR event_id IN ({{events of signed-in visits}}))))
+
+-- name: of the person
+distinct_id IN ({{IDs of the person}}) AND timestamp BETWEEN addDays({{since}}, -1) AND addDays({{until}}, 1)
+
+-- A daily ID's other visits may be those of someone else at the same address. timeline.js has the same rule.
+-- name: events of signed-in visits
+SELECT arrayJoin(visit.2) FROM (
+  SELECT arraySort(groupArray((timestamp, event_id, NOT startsWith(distinct_id, 'cookieless_')))) AS steps FROM events
+  WHERE {{of the person}} AND startsWith(anonymous_id, 'cookieless_')
+  GROUP BY anonymous_id)
+ARRAY JOIN arraySplit((step, before) -> step.1 > addMinutes(before, 30), steps, arrayShiftRight(steps.1, 1)) AS visit
+WHERE has(visit.3, 1)
 
 -- name: IDs of the person
 SELECT {{user}} UNION ALL SELECT distinct_id FROM person_distinct_ids

@@ -51,12 +51,14 @@ static bool run_on_sessions(struct manage_query *q)
         const struct sql_value *values = SQL_VALUES(
             {"source", .sql = source.sql.ptr}, {"condition", .text = &condition},
             {"rest", .text = &rest}, {"and is wanted", .sql = ""}, {"starts", .text = &starts},
-            {"rows", .sql = condition.len != 0 ? THAT_BEGAN("{{source}}") : "({{source}})"},
-            {"times of rows",
+            {"parts of the view",
+             .sql = condition.len != 0 ? THAT_BEGAN("{{source}}") : "({{source}})"},
+            {"times of parts",
              .sql = condition.len != 0 ? THAT_BEGAN("{{starts}}") : "({{starts}})"});
 
         columns.len = starts.len = 0;
-        buf_put_cstr(&columns, "project, session_key, timed, began, ended, began AS started_at");
+        buf_put_cstr(&columns, "project, sender, anonymous_id, session_key, timed, began, ended, "
+                               "began AS started_at");
         sql_expand(&starts, source.sql.ptr,
                    &(struct sql_scope){
                        NULL,

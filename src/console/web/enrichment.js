@@ -22,8 +22,8 @@ export const countriesNote = (project) =>
 /** @param {Json} project */
 function describe(project) {
   const country = hasCountries(project)
-    ? `Enrichment gives new visits through PostHog’s SDKs an approximate country, from ${sourceOf(project)}. A visit that has already begun gets none.`
-    : 'Enrichment can give new visits through PostHog’s SDKs an approximate country.';
+    ? `Enrichment gives new visits through the site script or PostHog’s SDKs an approximate country, from ${sourceOf(project)}. A visit that has already begun gets none.`
+    : 'Enrichment can give new visits through the site script or PostHog’s SDKs an approximate country.';
   return `${country} It also fills profiles with the country, browser, page, referrer and campaign.`;
 }
 

@@ -21,7 +21,7 @@ import { askFilter, filterAddition, filterChips, filterObject, filtersIn } from 
 import { asText, count, localTime, number } from './format.js';
 import { PAGE_ROWS, live, pagedTable } from './live.js';
 import { routeParams, setParams } from './route.js';
-import { OF_PERSON, timeline } from './timeline.js';
+import { eventsOf, isDailyId, timeline } from './timeline.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -34,6 +34,9 @@ const DEVICE_ID = /^([0-9a-fA-F]{8,}(-[0-9a-fA-F]+){4}[RS]?$|[0-9a-zA-Z_-]{22}$|
 
 /** @param {string[]} ids */
 const preferredId = (ids) => ids.filter((id) => !DEVICE_ID.test(id)).sort()[0] ?? ids[0];
+
+/** A user without a cookie gets a daily ID for each day and network. @param {string[]} ids */
+const listedIds = (ids) => (ids.every(isDailyId) ? ids : ids.filter((id) => !isDailyId(id)));
 
 /** @param {unknown} value */
 const textOf = (value) => (typeof value === 'string' ? value : '');
@@ -71,7 +74,7 @@ function search(signal, project) {
     columns: [
       ['Person', (row) => link(displayName(row), personRoute(project, row.distinct_ids[0]))],
       ['Email', (row) => row.email],
-      ['IDs', (row) => preview(row.distinct_ids.join(', ')), 'narrow'],
+      ['IDs', (row) => preview(listedIds(row.distinct_ids).join(', ')), 'narrow'],
       ['Kind', kindBadge],
       ['Last seen', (row) => time(row.last_seen), 'number'],
     ],
@@ -144,17 +147,40 @@ function profileCard(properties) {
   );
 }
 
-/** @param {AbortSignal} signal @param {string} project @param {string} user */
-const activity = (signal, project, user) =>
+/** @param {string} uuid @param {string[]} ids */
+function idsCard(uuid, ids) {
+  const listed = listedIds(ids);
+  const daily = ids.length - listed.length;
+  return card(
+    {
+      title: 'IDs',
+      note: listed.length > IDS_SHOWN && `The first ${IDS_SHOWN} of ${count(listed.length, 'ID')}`,
+    },
+    div(
+      'padded',
+      facts({
+        Person: code(uuid),
+        'Distinct IDs': listed.slice(0, IDS_SHOWN).map((id) => div('', code(id))),
+        ...(daily > 0 && {
+          'Daily IDs': `${number(daily)}. This page has only their visits with a sign-in.`,
+        }),
+      }),
+    ),
+  );
+}
+
+/** @param {AbortSignal} signal @param {string} project @param {string[]} ids */
+const activity = (signal, project, ids) =>
   live(
     signal,
     async (current) => {
+      const { user, condition } = eventsOf(ids);
       const {
         data: [row],
       } = await runSql(
         project,
         `SELECT count() AS events, uniqExactIf(session_id, session_id != '') AS sessions,
-    min(timestamp) AS first, max(timestamp) AS last FROM events WHERE ${OF_PERSON}`,
+    min(timestamp) AS first, max(timestamp) AS last FROM events WHERE ${condition}`,
         current,
         { user },
       );
@@ -199,29 +225,11 @@ async function personPage(signal, project, id) {
       can('events:edit') &&
         button('Erase person', () => erasePerson(project, person, displayName(person)), 'danger'),
     ),
-    activity(signal, project, ids[0]),
+    activity(signal, project, ids),
     div(
       'with-aside person',
-      card({ title: 'Timeline' }, timeline(signal, project, ids[0])),
-      div(
-        'stack',
-        profileCard(properties),
-        card(
-          {
-            title: 'IDs',
-            note: ids.length > IDS_SHOWN && `The first ${IDS_SHOWN} of ${count(ids.length, 'ID')}`,
-          },
-          div(
-            'padded',
-            facts({
-              Person: code(uuid),
-              'Distinct IDs': ids
-                .slice(0, IDS_SHOWN)
-                .map((/** @type {string} */ each) => div('', code(each))),
-            }),
-          ),
-        ),
-      ),
+      card({ title: 'Timeline' }, timeline(signal, project, ids)),
+      div('stack', profileCard(properties), idsCard(uuid, ids)),
     ),
   ];
 }

@@ -17,7 +17,6 @@ function createProject() {
     const { id } = await post('/api/v1/projects', {
       id: data.get('id'),
       name: data.get('name') || undefined,
-      cookieless: data.has('cookieless'),
       enrich: data.has('enrich'),
     });
     location.hash = `#/projects/${id}/setup`;
@@ -30,13 +29,8 @@ function createProject() {
     ),
     field('Display name (optional)', h('input', { name: 'name' })),
     checkbox(
-      'Countries: add an approximate country to PostHog events, and fill profiles with it and other details of the visit',
+      'Countries: add an approximate country to visits, and fill profiles with it and other details of the visit',
       'enrich',
-    ),
-    checkbox(
-      'Cookieless mode: identify PostHog visitors by a daily hash of their address and user agent',
-      'cookieless',
-      false,
     ),
   );
 }

@@ -1,21 +1,31 @@
-// SDK snippets with the project's token and this server's address, and the project's report settings.
-import { api, can, projectPath } from './api.js';
-import { button, card, codeBlock, empty, field, prose, select } from './components.js';
-import { ask } from './dialog.js';
-import { div, h, replace } from './dom.js';
+// The site script and SDK snippets with the project's token and this server's address, and the project's report settings.
+import { can } from './api.js';
+import { card, codeBlock, empty, field, notice, prose, select } from './components.js';
+import { div, replace } from './dom.js';
 import { enrichmentCard } from './enrichment.js';
 import { exclusionsCard } from './exclusions.js';
+import { live } from './live.js';
 import { pageGroupsCard } from './page_groups.js';
+import { projectStatus } from './reports.js';
 
 const COOKIE_WARNING = '// This SDK has no cookieless mode: it stores a lasting ID in a cookie.\n';
-const COOKIELESS_NOTE =
-  ' Cookieless mode is on, so the PostHog snippets store nothing in the browser.';
+const REFRESH_MS = 5000;
+const WEBSITE = 'Website';
+const POSTHOG_NOTE =
+  'posthog-js also records clicks and their texts, and query strings. Use it instead of the Website script, not beside it.';
+const LOADING_NOTE =
+  'No event has arrived yet. The tag must not be a module, and a cache plugin must not copy or combine the script. A page on `localhost` counts only if this server is there too.';
+const CALLS = `// Record an event of your own.
+(window.tallyman ||= []).push(['track', 'signup', { plan: 'pro' }]);
 
-// Options of posthog-js.
+// On every signed-in page. That day's views from the same address and browser then count as the user's.
+(window.tallyman ||= []).push(['identify', 'u42', { email: 'ann@example.org' }]);
+
+// On every page, once the visitor has agreed to a cookie. Retention needs this or identify.
+(window.tallyman ||= []).push(['remember', true]);`;
+
+// An option of posthog-js.
 const COOKIELESS = "cookieless_mode: 'always'";
-/** Not the default, because posthog-js then also counts a jump to an anchor as a view. */
-const HASH_ROUTES =
-  'capture_pageview: { path: true, hash: true }, disable_capture_url_hashes: false';
 
 /** @param {string} host @param {string[]} options */
 const allOptions = (host, options) => [
@@ -27,7 +37,9 @@ const allOptions = (host, options) => [
 
 /** @param {string} token @param {string} host @param {string[]} options @returns {Record<string, string>} */
 const snippets = (token, host, options) => ({
+  [WEBSITE]: `<script async src="${host}/static/site.js?key=${token}"></script>`,
   // posthog-js expects an array of calls, with the arguments of `init` in its field `_i`.
+  // The SDK misses hash routes and restored pages, and would measure a restored page's earlier view again.
   // Tag managers accept only ES5 syntax, and a comment would break a site that joins its lines.
   'PostHog, HTML': `<script>
   (function (token, options) {
@@ -48,9 +60,28 @@ const snippets = (token, host, options) => ({
     script.src = options.api_host + '/static/array.js';
     if (document.currentScript) script.nonce = document.currentScript.nonce;
     document.head.appendChild(script);
-    addEventListener('pageshow', function (event) {
-      if (event.persisted && options.capture_pageview !== false) window.posthog.capture('$pageview');
+    function route() { return String(location.hash.match('^#!?/[^?#]+')); }
+    var path = location.pathname, last = route(), restored;
+    function moved() {
+      var isView = path === location.pathname && last !== route() && !('capture_pageview' in options);
+      path = location.pathname;
+      last = route();
+      if (isView && window.posthog.__loaded) window.posthog.capture('$pageview');
+    }
+    ['pushState', 'replaceState'].forEach(function (name) {
+      var original = history[name];
+      history[name] = function () { original.apply(this, arguments); moved(); };
     });
+    addEventListener('popstate', moved);
+    addEventListener('pageshow', function (event) {
+      restored = event.persisted && options.capture_pageview !== false;
+      if (restored) window.posthog.capture('$pageview');
+      restored = false;
+    });
+    options.before_send = [function (event) {
+      for (var name in restored && event.properties) if (name.indexOf('$prev_pageview_') === 0) delete event.properties[name];
+      return event;
+    }].concat(options.before_send || []);
   })('${token}', {
     ${allOptions(host, options).join(',\n    ')},
   });
@@ -95,83 +126,64 @@ analytics.track({ userId: 'u1', event: 'signup' });
 await analytics.closeAndFlush();`,
 });
 
-/** @param {string} id @param {boolean} enabled */
-function cookielessCard(id, enabled) {
-  const confirm = enabled ? 'Turn off' : 'Turn on';
-  async function action() {
-    await api(projectPath(id), { method: 'PATCH', body: { cookieless: !enabled } });
-    dispatchEvent(new Event('hashchange')); // loads the project and its snippets again
-  }
-  const change = () =>
-    ask(
-      { title: `${confirm} cookieless mode?`, confirm, action },
-      h(
-        'p',
-        {},
-        enabled
-          ? 'This tab will show snippets that use cookies. Until you replace the one on your site, its visitors still get a daily ID.'
-          : 'This applies to new events. Your site must also use the cookieless snippet, which this tab will show.',
-      ),
-    );
-  return card(
-    { title: `Cookieless mode is ${enabled ? 'on' : 'off'}`, actions: button(confirm, change) },
-    div(
-      'padded muted',
-      'This mode identifies PostHog visitors by a daily hash of their address and user agent, and stores neither.',
-    ),
-  );
+/** @param {string} name @param {import('./api.js').Json} project */
+function notesFor(name, project) {
+  const paste = 'Paste this into the `<head>` of every page.';
+  if (name === WEBSITE)
+    return [`${paste} It stores nothing in the browser, and sends no query strings or texts.`];
+  const stores = project.cookieless
+    ? 'Cookieless mode is on, so it stores nothing in the browser.'
+    : 'It sets a cookie for a year.';
+  return [
+    ...(name === 'PostHog, HTML' ? [paste] : []),
+    ...(['PostHog, HTML', 'PostHog, browser'].includes(name) ? [`${POSTHOG_NOTE} ${stores}`] : []),
+  ];
 }
+
+/** Says what can keep the script from working, until the first event. @param {AbortSignal} signal @param {string} id */
+const loadingNote = (signal, id) =>
+  live(
+    signal,
+    async (current) => {
+      const { delivery } = await projectStatus(id, current);
+      return !delivery.last_success && !delivery.pending && notice(prose(LOADING_NOTE));
+    },
+    REFRESH_MS,
+  );
 
 /** @type {import('./projects.js').Tab} */
 export function setupTab(signal, project) {
   const { id, capture_token: token, cookieless } = project;
   const settings = can('project:manage')
-    ? [
-        enrichmentCard(project),
-        cookielessCard(id, cookieless),
-        exclusionsCard(signal, id),
-        pageGroupsCard(signal, id),
-      ]
+    ? [enrichmentCard(project), exclusionsCard(signal, id), pageGroupsCard(signal, id)]
     : [];
   if (!token)
     return [
       div('card', empty('No capture token', 'Create a capture token on the Keys tab.')),
       ...settings,
     ];
-  const options = cookieless ? [COOKIELESS] : [];
-  const all = snippets(token, location.origin, options);
-  const withHashRoutes = snippets(token, location.origin, [...options, HASH_ROUTES]);
+  const all = snippets(token, location.origin, cookieless ? [COOKIELESS] : []);
   const names = Object.keys(all);
   const snippet = div('padded snippet stack');
+  const waiting = can('events:read', 'query:read') && loadingNote(signal, id);
   const sdk = select(
     names.map((name) => [name, name]),
     names[0],
     showSnippet,
   );
-  const routes = select(
-    [
-      ['path', '/pricing'],
-      ['hash', '/#/pricing'],
-    ],
-    'path',
-    showSnippet,
-  );
   function showSnippet() {
-    const text = (routes.value === 'hash' ? withHashRoutes : all)[sdk.value];
     replace(
       snippet,
-      text.startsWith('<script>') && div('', prose('Paste this into the `<head>` of every page.')),
-      codeBlock(text),
+      notesFor(sdk.value, project).map((note) => div('', prose(note))),
+      codeBlock(all[sdk.value]),
+      sdk.value === WEBSITE && [waiting, div('', 'These calls are optional:'), codeBlock(CALLS)],
     );
   }
   showSnippet();
   const event = JSON.stringify({ api_key: token, event: 'hello', distinct_id: 'u1' });
-  const note = `The token is public: it can only send events.${cookieless ? COOKIELESS_NOTE : ''}`;
+  const note = 'The token is public: it can only send events.';
   return [
-    card(
-      { title: 'Connect an SDK', note, actions: [field('SDK', sdk), field('URL style', routes)] },
-      snippet,
-    ),
+    card({ title: 'Connect an SDK', note, actions: field('SDK', sdk) }, snippet),
     card(
       { title: 'Send a test event', note: 'It appears on the Events tab within seconds.' },
       div('padded', codeBlock(`curl ${location.origin}/capture \\\n  -d '${event}'`)),

@@ -1,4 +1,4 @@
-/* Serves the browser files of posthog-js, which PostHog's snippet loads from `api_host`. */
+/* Serves the site script, and the files of posthog-js that its snippet loads from `api_host`. */
 #ifndef INGEST_SDK_FILES_H
 #define INGEST_SDK_FILES_H
 

@@ -39,10 +39,10 @@ def keys(server):
         return dict(db.execute("SELECT day, secret FROM cookieless_keys"))
 
 
-def check_id(server, row, inputs=tuple(INPUTS.values()), minutes_behind=0):
+def check_id(server, row, inputs=tuple(INPUTS.values()), minutes_behind=0, column="distinct_id"):
     message = b"".join(len(text.encode()).to_bytes(4, "big") + text.encode() for text in (row["project"], *inputs))
     key = keys(server)[(seconds_of(row["received_at"]) - 60 * minutes_behind) // DAY]
-    assert row["distinct_id"] == "cookieless_" + hmac.digest(key, message, "sha256").hex()[:32]
+    assert row[column] == "cookieless_" + hmac.digest(key, message, "sha256").hex()[:32]
 
 
 def test_the_id_is_a_keyed_hash_of_every_input(shared):
@@ -105,9 +105,55 @@ def test_the_id_changes_at_the_visitors_midnight_unless_the_project_uses_utc(sha
 def test_the_request_supplies_a_missing_address_and_agent(shared):
     project = cookieless(shared)
     event = visit({"$ip": None, "$raw_user_agent": None})
-    project.batch([event], {"X-Forwarded-For": f"198.51.100.1, {ADDRESS}", "User-Agent": AGENT})
+    project.batch([event], {"X-Forwarded-For": f"{ADDRESS}, 198.51.100.1", "User-Agent": AGENT})
     assert project.batch([event], {"X-Forwarded-For": "unknown", "User-Agent": AGENT}).json["rejected"] == 1
     check_id(shared.server, project.row())
+
+
+EDGE = "198.51.100.9"
+
+
+@pytest.mark.parametrize("trusted", [True, False])
+def test_the_address_is_the_first_public_one_that_a_cdn_or_proxy_names(shared, trusted):
+    private = "10.1.2.3, 100.64.0.1, 127.0.0.2, 169.254.0.1, 172.31.0.1, 192.168.1.1, 0.0.0.0, ::1, fd00::1, fe80::1"
+    cases = [({"X-Forwarded-For": ADDRESS}, ADDRESS),
+             ({"CF-Connecting-IP": ADDRESS, "True-Client-IP": EDGE, "X-Forwarded-For": EDGE}, ADDRESS),
+             ({"True-Client-IP": ADDRESS, "X-Real-IP": EDGE}, ADDRESS),
+             ({"X-Real-IP": ADDRESS, "X-Forwarded-For": EDGE}, ADDRESS),
+             ({"X-Real-IP": "10.0.0.5", "X-Forwarded-For": f"{private}, unknown, {ADDRESS}:4711, {EDGE}"}, ADDRESS),
+             ({"X-Real-IP": "172.32.0.1"}, "172.32.0.1"), ({"X-Real-IP": "100.128.0.1"}, "100.128.0.1"),
+             ({"CF-Connecting-IP": "2001:db8:1:2:3::4", "X-Forwarded-For": EDGE}, "2001:db8:1:2::")]
+    if trusted:  # an intranet
+        cases.append(({"CF-Connecting-IP": "x" * 300, "X-Forwarded-For": "10.0.0.7"}, "10.0.0.7"))
+    with contextlib.nullcontext(shared) if trusted else serving() as running:
+        project = cookieless(running)
+        for headers, _ in cases:
+            project.batch([visit({"$ip": None})], headers)
+        for row, (_, address) in zip(project.rows(), cases, strict=True):
+            check_id(running.server, row, (address, HOST, AGENT, EXTRA))
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_devices_id_is_its_anonymous_id_and_depends_on_the_source_of_the_address(shared, strict):
+    project = cookieless(shared) if strict else shared.project()
+    sources = {"connection": (None, {"X-Forwarded-For": ADDRESS}), "$ip": (ADDRESS, {"X-Forwarded-For": EDGE}),
+               "cf-connecting-ip": (None, {"CF-Connecting-IP": ADDRESS, "X-Forwarded-For": EDGE})}
+    for address, headers in sources.values():
+        changes = {"$cookieless_mode": "device", "$ip": address}
+        project.batch([visit(changes), visit(changes, "$identify") | {"distinct_id": "ann"}], headers)
+    rows = project.rows()
+    for source, anonymous, signed_in in zip(sources, rows[::2], rows[1::2], strict=True):
+        for row, column in (anonymous, "distinct_id"), (anonymous, "anonymous_id"), (signed_in, "anonymous_id"):
+            check_id(shared.server, row, (*INPUTS.values(), source), column=column)
+        assert signed_in["distinct_id"] == "ann"
+    assert [text for text in (ADDRESS, AGENT, EXTRA) if text in json.dumps(rows)] == []
+
+
+def test_a_devices_event_without_an_input_has_no_anonymous_id(shared):
+    project = shared.project()
+    project.batch([visit({"$cookieless_mode": "device", "$host": None}) | {"distinct_id": "ann"}])
+    row = project.row()
+    assert (row["distinct_id"], row["anonymous_id"], AGENT in json.dumps(row)) == ("ann", "", False)
 
 
 @pytest.mark.parametrize("mode, identify", [(True, "drop"), (False, "ok")])
@@ -158,7 +204,7 @@ def test_keys_and_the_setting_survive_a_kill_and_old_keys_expire():
         project.batch([visit()])
         wait_for(lambda: today - 2 not in keys(server), "expiry")
         assert today - 1 in keys(server) or time.time() // DAY > today
-        untrusted = project.batch([visit({"$ip": None})], {"X-Forwarded-For": ADDRESS})
+        untrusted = project.batch([visit({"$ip": None})], {"X-Forwarded-For": "192.168.0.7"})
         assert "trusted_proxies" in untrusted.json["errors"][0]["reason"]
         server.cli("project", "set", project.name, "--no-cookieless", check=0)
         project.batch([visit()])

@@ -1,4 +1,4 @@
-"""posthog-js under /static. tests/clients/snippet.mjs loads the real files in a browser."""
+"""The site script and posthog-js under /static. tests/clients loads the real files in browsers."""
 import gzip
 import random
 
@@ -59,3 +59,13 @@ def test_a_missing_script_is_a_problem_until_it_is_served(site):
     (directory / "web-vitals.js").write_text("vitals()")
     assert running.server.get("/static/web-vitals.js").body == b"vitals()"
     assert "posthog_js_missing" not in problems(running)
+
+
+def test_the_site_script_is_built_in_small_and_cached(site):
+    running, directory = site
+    (directory / "site.js").write_text("another()")
+    plain = running.server.get("/static/site.js?key=any")
+    small = running.server.get("/static/site.js?key=any", headers={"Accept-Encoding": "gzip"})
+    assert b"$pageview" in plain.body and gzip.decompress(small.body) == plain.body and len(small.body) <= 3700
+    assert [line for line in plain.body.splitlines() if line[:2] in (b"", b"//", b"  ") or b"/**" in line] == []
+    assert running.server.get("/static/site.js", headers={"If-None-Match": small.headers["etag"]}).status == 304

@@ -400,9 +400,9 @@ static void test_cookieless(void **state)
         "d");
     parse_end(&p);
     rejects("{\"event\":\"x\"," ID ",\"properties\":{\"$cookieless_mode\":\"true\"}}",
-            "properties.$cookieless_mode must be true or false");
+            "properties.$cookieless_mode must be true, false or \"device\"");
     rejects("{\"event\":\"x\"," ID ",\"properties\":{\"$cookieless_mode\":1}}",
-            "properties.$cookieless_mode must be true or false");
+            "properties.$cookieless_mode must be true, false or \"device\"");
 }
 
 #define US(ms) ((ms)*INT64_C(1000))

@@ -1,0 +1,305 @@
+// The script for sites, which is served as /static/site.js. docs/reference/site-script.md has its rules.
+//
+// site_script.c removes indentation, lines like this one, and comments that begin with a slash and two stars.
+// So no comment may span lines, and no line of code may end in one that begins with two slashes.
+// Every visitor downloads the rest, and a test limits its size.
+(() => {
+  // The page's globals, also those that not every browser has.
+  /** @type {Window & Record<string, any>} */
+  const global = window;
+  const { document, location, navigator, history, navigation, tallyman: early } = global;
+  if (early?.started) return;
+
+  /** @typedef {Record<string, unknown>} Values */
+
+  // A cache plugin may have copied this script to another address.
+  const server = new URL(/** @type {HTMLScriptElement | null} */ (document.currentScript)?.src || 'about:blank');
+  const key = server.searchParams.get('key');
+  if (!key) return console.warn('Tallyman needs its own script tag, with ?key=');
+
+  // The server replaces this with the daily ID.
+  const DAILY = '$posthog_cookieless';
+  const LOCAL = /^(localhost|.*\.localhost|127\.[\d.]+|0\.0\.0\.0|\[::1\]|)$/;
+  // Those in derived.sql that run scripts.
+  const CRAWLER = /[a-z]bot[/-]|googlebot|google-inspectiontool|googleother|petalbot|crawler|spider|lighthouse|bingpreview|headlesschrome/i;
+  const AD_CLICK = /^(gclid|gbraid|wbraid|dclid|msclkid|ttclid|twclid|li_fat_id)$/;
+  // The reports decide which of these are downloads.
+  const FILE = /\.(?!html?$|php$|aspx?$)[a-z7]\w{1,7}$/i;
+
+  const agent = navigator.userAgent;
+  /** @param {string} name @param {(event: any) => unknown} listener */
+  const on = (name, listener) => addEventListener(name, listener, { capture: true, passive: true });
+  /** @param {Record<string, RegExp>} names */
+  const match = (names) => Object.keys(names).find((name) => names[name].test(agent));
+  // An address without its query, fragment and password.
+  /** @param {string} url */
+  const bare = (url) => url.replace(/[?#].*/, '').replace(/\/\/[^/]*@/, '//');
+
+  // An iPad calls itself a Macintosh.
+  const iPad = /iPad/.test(agent) || (/Macintosh/.test(agent) && navigator.maxTouchPoints > 1);
+  const os = iPad ? 'iOS' : match({
+    Windows: /Windows/, iOS: /iPhone/, Android: /Android/, 'Mac OS X': /Mac/, 'Chrome OS': /CrOS/, Linux: /Linux/,
+  });
+  const device = {
+    // The server hashes and removes this. The header can differ while a page unloads.
+    $raw_user_agent: agent,
+    $os: os,
+    $device_type: iPad ? 'Tablet' : /iPhone|Mobile/.test(agent) ? 'Mobile' : os === 'Android' ? 'Tablet' : 'Desktop',
+    $browser: match({
+      Opera: /OPR\//, 'Microsoft Edge': /Edg\w*\//, 'Samsung Internet': /SamsungBrowser/, 'Facebook Mobile': /FBIOS/,
+      'Chrome iOS': /CriOS/, 'Firefox iOS': /FxiOS/, Firefox: /Firefox/, Chrome: /Chrome/,
+      'Mobile Safari': /iPhone|iPad/, Safari: /Safari/,
+    }),
+    $timezone_offset: new Date().getTimezoneOffset(),
+    // Loading Intl takes 20 ms.
+    $timezone: global.Temporal?.Now.timeZoneId?.() || Intl.DateTimeFormat().resolvedOptions().timeZone,
+  };
+
+  /** The current view. @type {{ $current_url: string, $pathname: string }} */
+  let page;
+  /** False after the view's $pageleave, until the tab is shown again. @type {boolean} */
+  let reading;
+  /** The view's scroll depth from 0 to 1, or NaN once it has been sent. */
+  let depth = NaN;
+  /** @type {string} */
+  let user;
+  /** Changes the daily ID after a sign-out. @type {string} */
+  let extra;
+  /** The time of the latest event. @type {number} */
+  let last;
+  /** @type {number} */
+  let timer;
+  /** Events as JSON. @type {string[]} */
+  let unsent = [];
+  let failures = 0;
+
+  // A page on a developer's machine counts only for a server there.
+  function isIgnored() {
+    if (navigator.webdriver || CRAWLER.test(agent) || (LOCAL.test(location.hostname) && !LOCAL.test(server.hostname))) return true;
+    try {
+      if (location.hash === '#tallyman-ignore') localStorage.tallyman_ignore = 1;
+      if (location.hash === '#tallyman-count') delete localStorage.tallyman_ignore;
+      return localStorage.tallyman_ignore;
+    } catch {
+      // A sandboxed frame has no storage.
+    }
+  }
+
+  // The ID that `remember` has stored, if any.
+  function kept() {
+    try {
+      return document.cookie.match(/(?:^| )tallyman_id=([\w-]+)/)?.[1];
+    } catch {
+      // Nor has it cookies.
+    }
+  }
+
+  // Each event has a UUID, so sending it again is harmless.
+  async function send() {
+    clearTimeout(timer);
+    const batch = unsent;
+    if (!batch.length) return;
+    unsent = [];
+    const body = `{"api_key":${JSON.stringify(key)},"sent_at":"${new Date().toISOString()}","batch":[${batch}]}`;
+    // A browser allows 64 KiB for all requests that outlive their page, and counts each until its response is read.
+    const status = await fetch(new URL('../e/', server), {
+      method: 'POST', body, keepalive: body.length < 2e4, credentials: 'omit', referrerPolicy: 'origin',
+    }).then((response) => (response.text().catch(() => {}), response.status), () => 503);
+    if (status < 500 && status !== 429) {
+      failures = 0;
+      if (status >= 400) console.warn('Tallyman refused events with status', status);
+    } else {
+      unsent = batch.concat(unsent).slice(0, 200);
+      if (failures < 10) timer = setTimeout(send, Math.min(2 ** failures++, 30) * (500 + 500 * Math.random()));
+    }
+  }
+
+  // Of version 7.
+  function uuid() {
+    const random = [...crypto.getRandomValues(new Uint8Array(18))].map((byte) => (byte % 16).toString(16)).join('');
+    return (Date.now().toString(16).padStart(12, '0') + random).replace(/(.{8})(.{4})(.{3})(.{3})/, '$1-$2-7$3-8$4-');
+  }
+
+  /** @param {string} event @param {Values} [properties] */
+  function record(event, properties) {
+    if (isIgnored()) return;
+    last = Date.now();
+    unsent.push(JSON.stringify({
+      event, uuid: uuid(), timestamp: new Date(),
+      properties: {
+        $lib: 'tallyman.js', $cookieless_mode: 'device', $cookieless_extra: extra, $is_identified: !!user,
+        // A file that is opened from disk has no host, and the daily ID needs one.
+        $host: location.host || 'localhost',
+        ...(page || here()), ...device, ...properties, distinct_id: user || kept() || DAILY,
+      },
+    }));
+    queueMicrotask(send);
+  }
+
+  // #/pricing is a page, but #faq and #/ are not.
+  function here() {
+    const route = location.hash.match(/^#!?\/[^?#=&]+/) || '';
+    return { $current_url: location.origin + location.pathname + route, $pathname: location.pathname };
+  }
+
+  // A router may have removed the campaign from the address before this script has loaded.
+  /** @param {string} url */
+  function origin(url) {
+    const referrer = bare(document.referrer);
+    /** @type {Values} */
+    const found = { $referrer: referrer || '$direct', $referring_domain: referrer.split('/')[2] || '$direct' };
+    const landing = performance.getEntriesByType('navigation')[0]?.name || location.href;
+    for (const query of landing.match(/\?[^#]*/g) || []) {
+      new URLSearchParams(query).forEach((value, name) => {
+        if (/^utm_(source|medium|campaign|content|term)$/.test(name)) found[name] = value;
+        if (AD_CLICK.test(name)) found.$current_url = url.replace(/#|$/, `?${name}=$&`);
+      });
+    }
+    return found;
+  }
+
+  function measure() {
+    const { scrollHeight, clientHeight, scrollTop } = document.scrollingElement || document.documentElement;
+    depth = Math.max(depth, scrollHeight > clientHeight ? Math.min(1, scrollTop / (scrollHeight - clientHeight)) : 1);
+  }
+
+  // A view's scroll depth is sent once.
+  function scrolled() {
+    const found = depth >= 0 ? { $prev_pageview_pathname: page.$pathname, $prev_pageview_max_scroll_percentage: +depth.toFixed(2) } : {};
+    depth = NaN;
+    return found;
+  }
+
+  // After 30 minutes the visit is over, and an open tab must not start another.
+  function leave() {
+    if (!reading || Date.now() - last > 18e5) return;
+    reading = false;
+    // A page that cannot scroll was seen whole.
+    if (depth === 0) measure();
+    record('$pageleave', scrolled());
+  }
+
+  /** @param {unknown} [restored] True if Back has restored the page. A listener gets its event here. */
+  function view(restored) {
+    if (isIgnored() || document.hidden) return;
+    const next = here();
+    if (restored === true || next.$current_url !== page?.$current_url) {
+      // The next view ends this one, unless an earlier $pageleave would.
+      if (isNaN(depth)) leave();
+      const source = page ? { $referring_domain: location.host, ...scrolled() } : origin(next.$current_url);
+      page = next;
+      depth = 0;
+      record('$pageview', source);
+    }
+    reading = true;
+  }
+
+  /** @param {MouseEvent} event */
+  function click(event) {
+    if (event.button > 1) return;
+    /** The elements of HTML and SVG, the document and the window. @type {any[]} */
+    const path = event.composedPath();
+    const named = path.find((node) => node.dataset?.tallyman);
+    if (named) commands.track(named.dataset.tallyman);
+    let href = path.find((node) => /^a(rea)?$/.test(node.localName))?.href;
+    // In an SVG, this is an object with the address as it was written.
+    if (href?.baseVal) href = new URL(href.baseVal, document.baseURI).href;
+    if (!/^https?:/.test(href)) return;
+    const link = new URL(bare(href));
+    const outbound = link.host !== location.host;
+    if (outbound || FILE.test(link.pathname)) {
+      record('$autocapture', { $elements_chain: `a:href="${outbound ? link : link.pathname}"`, $external_click_url: outbound ? link : undefined });
+    }
+  }
+
+  /** @param {Values} [values] */
+  const claim = (values) => record('$identify', { $anon_distinct_id: kept() || DAILY, $set: values });
+
+  // The first domain that the browser accepts covers all of the site's hosts.
+  /** @param {string} [id] Without one, the cookie is deleted. */
+  function keep(id) {
+    // Without the old cookie, kept() shows whether the browser has accepted the new one.
+    if (id && kept()) keep();
+    const labels = location.hostname.split('.');
+    for (let count = 1; count <= labels.length; count++) {
+      document.cookie = `tallyman_id=${id};path=/;samesite=lax;max-age=${id ? 31536000 : 0};domain=${labels.slice(-count).join('.')}`;
+      if (id && kept()) break;
+    }
+  }
+
+  /** @type {Record<string, (first: any, values?: Values) => void>} */
+  const commands = {
+    track(event, properties) {
+      if (!event || typeof event !== 'string') throw 'track needs a name';
+      view();
+      record(event, properties);
+    },
+    identify(id, values) {
+      if (id && typeof id === 'object') throw 'identify needs an ID';
+      id = String(id || '');
+      if (id === user && !values) return;
+      // Whoever uses this browser next is someone else.
+      if (user && !id) {
+        leave();
+        extra = uuid();
+        if (kept()) keep(uuid());
+      }
+      user = id;
+      if (id) claim(values);
+    },
+    remember(agreed) {
+      // Safari keeps a script's cookie for only seven days, so each call renews it.
+      const old = kept();
+      if (old || agreed) keep(agreed && (old || uuid()));
+      if (old || !kept()) return;
+      if (user) claim();
+      else if (page) record('$create_alias', { alias: DAILY });
+    },
+  };
+
+  // A mistake in a call must not stop the site's own code.
+  /** @param {[string, unknown, Values?]} call */
+  function run(call) {
+    try {
+      commands[call[0]](call[1], call[2]);
+    } catch (error) {
+      console.warn('Tallyman', error);
+    }
+  }
+
+  // A heading with the ID "tallyman" is also a global of that name.
+  /** @type {any} */
+  const calls = global.tallyman = Array.isArray(early) ? early : [];
+  calls.started = true;
+
+  function start() {
+    calls.push = run;
+    calls.splice(0).forEach(run);
+    view();
+    // The Navigation API also sees a router that kept its own reference to pushState.
+    if (navigation?.currentEntry) {
+      navigation.addEventListener('currententrychange', view);
+    } else {
+      for (const method of /** @type {const} */ (['pushState', 'replaceState'])) {
+        const original = history[method];
+        history[method] = function (...values) {
+          original.apply(this, values);
+          view();
+        };
+      }
+      on('popstate', view);
+    }
+    // A phone often discards a hidden page without pagehide.
+    const hide = () => (leave(), send());
+    on('visibilitychange', () => (document.hidden ? hide() : view()));
+    on('pagehide', hide);
+    on('pageshow', (event) => event.persisted && view(true));
+    on('online', send);
+    on('scroll', measure);
+    on('click', click);
+    on('auxclick', click);
+  }
+
+  if (/** @type {{ prerendering?: boolean }} */ (document).prerendering) document.addEventListener('prerenderingchange', start);
+  else start();
+})();

@@ -1,0 +1,177 @@
+"""Daily IDs that sign-ins claim, with events as the site script sends them."""
+import json
+import time
+import uuid
+
+import pytest
+from both_engines import EAGER, serving
+from capture_kit import rfc3339
+from person_client import Persons
+
+DAILY = "$posthog_cookieless"
+HOME, OFFICE, TRAIN = "203.0.113.1", "203.0.113.2", "203.0.113.3"
+COOKIE = "0194a1b2-c3d4-7e5f-8a6b-000000000001"
+OTHERS = [pytest.param(name, marks=pytest.mark.slow) for name in ("external", "shards", "replicas")]
+
+
+@pytest.fixture(scope="module", params=["embedded", *OTHERS])
+def shared(request):
+    with serving(request.param, "--trusted-proxies", "127.0.0.1", env=EAGER) as server:
+        yield server
+
+
+class Site(Persons):
+    """Times are minutes after a start, five hours ago. The daily ID goes by the time of arrival."""
+
+    def __init__(self, server):
+        super().__init__(server)
+        self.start = int(time.time()) - 5 * 3600
+        self.offset = (time.gmtime().tm_hour - 12) * 60  # the visitors' midnight is far away
+
+    def visit(self, address, minute, user=DAILY, name="$pageview", headers=None, **more):
+        properties = {"$lib": "tallyman.js", "$cookieless_mode": "device", "$host": "shop.example",
+                      "$raw_user_agent": "Browser/1", "$timezone_offset": self.offset, "$pathname": f"/{minute}",
+                      "$is_identified": user not in (DAILY, COOKIE), **more}
+        event = {"event": name, "distinct_id": user, "uuid": str(uuid.uuid4()), "properties": properties,
+                 "timestamp": rfc3339(self.start + 60 * minute)}
+        response = self.server.request("POST", "/e/", json.dumps({"api_key": self.token, "batch": [event]}),
+                                       {"X-Forwarded-For": address, **(headers or {})})
+        assert response.json == {"status": "Ok"}
+
+    def sign_in(self, address, minute, user, device=DAILY, **more):
+        self.visit(address, minute, user, "$identify", **{"$anon_distinct_id": device}, **more)
+
+    def query(self, sql):
+        self.settle()
+        response = self.request("POST", "query", {"sql": sql})
+        assert response.status == 200, response.body
+        return response.json["data"]
+
+    def views_by_person(self):
+        rows = self.query("SELECT groupArray(toUInt32(substring(JSONExtractString(properties, '$pathname'), 2))) AS m"
+                          " FROM person_events WHERE event = '$pageview' GROUP BY person_id")
+        return sorted(sorted(row["m"]) for row in rows)
+
+    def report(self, name, *flags):
+        self.settle()
+        return json.loads(self.server.cli("analyze", name, self.name, "--json", *flags, check=0).stdout)
+
+
+def new_site(server):
+    site = Site(server)
+    server.allow_queries()
+    return site
+
+
+@pytest.fixture
+def site(shared):
+    return new_site(shared)
+
+
+def two_users_and_a_household(site):
+    site.visit(HOME, 1)  # someone else in Ann's home
+    site.visit(HOME, 100)
+    site.sign_in(HOME, 101, "ann")
+    site.visit(HOME, 102, "ann")
+    site.visit(HOME, 125)
+    site.visit(HOME, 200)
+    site.visit(OFFICE, 10)
+    site.sign_in(OFFICE, 11, "bob")
+    site.visit(OFFICE, 12, "bob")
+    site.sign_in(OFFICE, 30, "cat")
+    site.visit(OFFICE, 31, "cat")
+    site.visit(OFFICE, 50, "bob")  # only Cat's events lie in this pause of Bob's
+    site.sign_in(OFFICE, 51, "bob")
+    site.visit(TRAIN, 60)
+    return [[1, 100, 102, 125, 200], [10], [12, 50], [31], [60]]
+
+
+@pytest.mark.costly
+def test_a_sign_in_claims_the_day_and_a_second_user_detaches_it(site):
+    expected = two_users_and_a_household(site)
+    assert (site.views_by_person(), site.refusals()) == (expected, [])
+    assert [len(site.find(user)["distinct_ids"]) for user in ("ann", "bob", "cat")] == [2, 1, 1]
+    sessions = site.query("SELECT pageview_count AS n FROM sessions ORDER BY started_at")
+    assert [int(row["n"]) for row in sessions] == [1, 1, 1, 1, 1, 1, 3, 1]
+    for flags in [], ["--approximate"]:
+        totals = site.report("traffic", "--days", "2", *flags)["current"]
+        assert (totals["visitors"], totals["views"], totals["sessions"]) == (5, 10, len(sessions))
+    listed = site.request("POST", "persons/list", {}).json["persons"]
+    assert sorted(person["distinct_ids"][0][:4] for person in listed) == ["ann", "bob", "cat", "cook"]
+
+
+@pytest.mark.costly
+def test_a_persons_sessions_are_those_with_a_sign_in(site):
+    two_users_and_a_household(site)
+    site.settle()
+    period = f"from={rfc3339(site.start)}&to={rfc3339(site.start + 5 * 3600)}"
+    sessions = site.call("get-person-sessions", f"persons/sessions?distinct_id=ann&{period}", 200)["sessions"]
+    assert [session["event_count"] for session in sessions] == [4]
+
+
+@pytest.mark.costly
+def test_a_rebuild_and_an_import_in_any_order_give_the_same_persons(site):
+    expected = two_users_and_a_household(site)
+    site.settle()
+    site.cli("rebuild", "--yes")
+    assert site.views_by_person() == expected
+    for order in "ASC", "DESC":
+        rows = site.server.cli("query", site.name, f"SELECT * FROM events ORDER BY timestamp {order}",
+                               "--format", "ndjson", check=0).stdout
+        copy = new_site(site.server)
+        site.server.cli("import", "--project", copy.name, "-", input=rows, check=0)
+        assert copy.views_by_person() == expected
+
+
+@pytest.mark.costly
+def test_an_erasure_takes_the_claimed_days_and_leaves_a_detached_one(site):
+    two_users_and_a_household(site)
+    site.settle()
+    rows = site.server.cli("query", site.name, "SELECT * FROM events", "--format", "ndjson", check=0).stdout
+    site.cli("erase", "ann", "bob", "--yes")
+    assert site.views_by_person() == [[10], [31], [60]]
+    site.server.cli("import", "--project", site.name, "-", input=rows, check=0)
+    site.cli("rebuild", "--yes")
+    assert site.views_by_person() == [[10], [31], [60]]
+
+
+@pytest.mark.costly
+def test_consent_joins_the_day_with_the_cookie_and_later_with_the_user(site):
+    site.visit(HOME, 1)
+    site.visit(HOME, 2, COOKIE, "$create_alias", alias=DAILY)
+    site.visit(HOME, 3, COOKIE)
+    site.visit(TRAIN, 100, COOKIE)
+    site.sign_in(TRAIN, 101, "ann", COOKIE)
+    site.visit(TRAIN, 102, "ann")
+    for _ in range(2):
+        assert (site.views_by_person(), site.refusals()) == ([[1, 3, 100, 102]], [])
+        assert [int(row["n"]) for row in site.query("SELECT pageview_count AS n FROM sessions")] == [2, 2]
+        site.cli("rebuild", "--yes")
+    site.sign_in(HOME, 110, "bob")
+    assert site.views_by_person() == [[1], [3, 100, 102]]
+
+
+@pytest.mark.costly
+def test_nobody_claims_the_day_of_another_address(site):
+    site.visit(HOME, 1)
+    (row,) = site.query("SELECT distinct_id FROM events")
+    site.sign_in(TRAIN, 2, "eve", **{"$ip": HOME})
+    site.sign_in(TRAIN, 3, "eve", headers={"CF-Connecting-IP": HOME})
+    site.sign_in(TRAIN, 4, "eve", row["distinct_id"])
+    assert row["distinct_id"] not in site.find("eve")["distinct_ids"]
+    assert [refusal["reason"] for refusal in site.refusals()] == ["placeholder_id"]
+
+    # An operator has given the day to Ann, so it has no claim that a second user could undo.
+    site.sign_in(OFFICE, 5, "ann")
+    site.cli("merge", "--from", site.person_id(row["distinct_id"]), "--into", site.find("ann")["person_id"], "--yes")
+    site.visit(HOME, 6, COOKIE, "$create_alias", alias=DAILY)
+    assert COOKIE not in site.find("ann")["distinct_ids"]
+
+
+@pytest.mark.costly
+def test_a_view_lasts_until_its_last_page_leave(site):
+    for minute, name, path in [(0, "$pageview", "/a"), (1, "$pageleave", "/a"), (5, "$pageleave", "/a"),
+                               (6, "$pageview", "/b"), (8, "$pageleave", "/b")]:
+        site.visit(HOME, minute, name=name, **{"$pathname": path})
+    times = site.report("traffic", "--days", "2", "--lists", "page_times")["page_times"]
+    assert {row["value"]: row["seconds"] for row in times} == {"/a": 300, "/b": 120}
