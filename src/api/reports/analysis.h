@@ -12,6 +12,7 @@
 
 #define ANALYSIS_DAYS_MAX   3660
 #define ANALYSIS_TEXT_BYTES 2048
+#define ANALYSIS_DAILY_HINT "visitors without a stored ID count once a day"
 
 enum analysis_interval { INTERVAL_HOUR, INTERVAL_DAY, INTERVAL_WEEK, INTERVAL_MONTH };
 enum analysis_range { RANGE_YESTERDAY, RANGE_LAST_WEEK, RANGE_THIS_MONTH, RANGE_LAST_MONTH };

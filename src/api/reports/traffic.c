@@ -14,7 +14,7 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
 /* The columns of `parts` that the statement reads, apart from those of a filter on the origin. */
 #define PART_COLUMNS                                                                            \
     "sender, session_key, timed, viewed, by_person, site, device_type, origins, began, ended, " \
-    "first_id, last_id, part_size, names, pages, offsets, first_page, last_page"
+    "first_id, last_id, part_size, names, pages, offsets, first_page, last_page, distinct_id"
 
 /* X(list, its filter, the SQL that the filter tests, where, the fields of a row, help). Lists are
  * added at the end. */
@@ -381,11 +381,22 @@ static bool is_zero(struct slice row, const char *column)
     return json_member(row, slice_cstr(column), &value) && slice_eq(value, SLICE("0"));
 }
 
+static bool is_one_day(struct slice row)
+{
+    struct slice first, last;
+
+    return json_member(row, SLICE("first_date"), &first) &&
+           json_member(row, SLICE("last_date"), &last) && slice_eq(first, last);
+}
+
 static const char *hint_for(const struct call *call, struct slice current)
 {
     if (!is_zero(current, "has_shared_id")) {
         return "some cookieless visitors count as one, because their events were stored without a "
                "daily ID; `tallyman status` names the cause if that still happens";
+    }
+    if (!is_zero(current, "has_daily_ids") && !is_one_day(current)) {
+        return ANALYSIS_DAILY_HINT;
     }
     if (!is_zero(current, "event_count") ||
         !(is_filtered(call, "filters") || is_filtered(call, "person_filters"))) {
@@ -499,7 +510,7 @@ const struct operation traffic_operations[] = {
                       FIELD(INT, "live_visitors", "Visitors with an event in the last five "
                             "minutes, if the period is running", .nullable = true),
                       FIELD(TEXT, "hint", "Set if the filters match nothing, or if cookieless "
-                            "visitors count as one", .nullable = true),
+                            "visitors count as one, or once a day", .nullable = true),
                       STATEMENT_FIELDS,
                       FIELD(OBJECT, "list_sizes", "The length of each included list before the "
                             "limit cut it", .members = sizes),

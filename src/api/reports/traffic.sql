@@ -47,13 +47,15 @@ least(if(running, toStartOfFifteenMinutes(addDays(present, earlier_day - first_d
 -- `actor` is the hash of the person, or of the sender if it has none. `recent` is 1 in the current period, and `nobody` is 1
 -- for an ID that an SDK made up, whose events count without a visitor. `person` adds 0 to 3, so each
 -- combination has its own hash, and no session mixes them: one that crosses `since` counts in both periods.
+-- `sender_kind` is `by_person`, or 3 for a visitor who counts once a day.
 -- `stream` is a person's session ID. Parts without one are `timed`, and are split into sessions at pauses.
 tracked AS (
   SELECT *, began >= toDateTime64(since, 6) AS recent,
     if(linked = 0, sender, linked) AS actor,
     {{stands for nobody}} AS nobody,
     actor + recent + 2 * nobody AS person,
-    intHash64(person) + session_key AS stream
+    intHash64(person) + session_key AS stream,
+    if({{is an unclaimed daily ID}}, 3, by_person) AS sender_kind
   FROM parts LEFT ANY JOIN links USING (sender)
   WHERE began >= toDateTime64(toDateTime(earlier_day, zone), 6) AND began < toDateTime64(until, 6)
     AND (recent OR began < toDateTime64(cut, 6)) AND (share = 1 OR actor % share = 0)),
@@ -71,7 +73,7 @@ all_sessions AS (
     sum(passing_views) AS views,
     minIf(slot, passing_views > 0) AS first_slot,
     argMinIf(origins, by_beginning, viewed) AS first_origins,
-    groupArray((site, slot, passing_views, part_size, by_person)) AS own_parts,
+    groupArray((site, slot, passing_views, part_size, sender_kind)) AS own_parts,
     groupArrayArrayIf(passing_pages, recent AND passing_views > 0) AS seen,
     groupArrayArrayIf(names, NOT viewed) AS sent,
     groupArrayArrayIf(arrayMap(delay -> toUnixTimestamp64Micro(began) + delay, offsets), NOT viewed) AS sent_times,
@@ -137,6 +139,7 @@ SELECT list,
   partial_days_of(value, first_date, last_date) AS partial_days,
   -- The 1 is `recent`.
   max(has(people, cityHash64('$posthog_cookieless') + 1)) AS has_shared_id,
+  max(by_person = 3) AS has_daily_ids,
   count() OVER (PARTITION BY list) AS list_size
 FROM {{rows of all lists}}
 WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item != ''{{and list is wanted}})
@@ -208,11 +211,11 @@ WHERE views > 0 AND (is_current OR slot > 0)
 GROUP BY is_current, kind_number, cityHash64(entry_name), slot
 UNION ALL
 SELECT recent AS is_current, 'parts' AS kind, site AS name, interval_of(began, if(recent, first_day, earlier_day)) + 1 AS slot,
-  by_person, groupUniqArrayIf(person, NOT nobody) AS people, sumIf(part_size, viewed) AS amounts,
+  sender_kind, groupUniqArrayIf(person, NOT nobody) AS people, sumIf(part_size, viewed) AS amounts,
   sum(part_size) AS sizes, 0 AS entry_count, 0 AS bounces, 0 AS seconds, [] AS live
 FROM tracked
 WHERE device_type != '$crawler' AND {{profile is kept}}
-GROUP BY recent, site, slot, by_person, viewed
+GROUP BY recent, site, slot, sender_kind, viewed
 {{and pages and events}}
 -- name: counts of pages and events
 UNION ALL

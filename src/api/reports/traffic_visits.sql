@@ -16,23 +16,23 @@ SELECT list,
   if(list = 'previous', earlier_last_day, last_day) AS last_date,
   if(list = 'previous' AND cut < earlier_until, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until,
   partial_days_of(value, first_date, last_date) AS partial_days,
-  has_shared_id, list_size
+  has_shared_id, has_daily_ids, list_size
 FROM (
   SELECT if(recent, 'current', 'previous') AS list, '' AS item, k, sum(people) AS people, sum(amounts) AS amounts,
     sum(visits) AS visits, sum(senders) AS senders, sum(sizes) AS sizes, sum(bounces) AS bounces,
-    sum(durations) AS durations, max(has_shared_id) AS has_shared_id, 0 AS list_size
+    sum(durations) AS durations, max(has_shared_id) AS has_shared_id, max(has_daily_ids) AS has_daily_ids, 0 AS list_size
   FROM (
     {{totals}}
     UNION ALL
     -- Every interval has a row, also without events.
-    SELECT recent, k, 0, 0, 0, 0, 0, 0, 0, 0
+    SELECT recent, k, 0, 0, 0, 0, 0, 0, 0, 0, 0
     FROM (SELECT arrayJoin([0, 1]) AS recent)
     ARRAY JOIN range(if(recent, interval_of(until - 1, first_day), interval_of(earlier_until - 1, earlier_day)) + 2) AS k)
   GROUP BY recent, k
 
 -- name: and a list
 UNION ALL
-SELECT '{{list}}', toString(item), 0, people, amounts, visits, 0, 0, bounces, durations, 0, list_size
+SELECT '{{list}}', toString(item), 0, people, amounts, visits, 0, 0, bounces, durations, 0, 0, list_size
 FROM (
   SELECT *, count() OVER () AS list_size FROM ({{counts}} GROUP BY item HAVING item != '')
   ORDER BY people DESC, amounts DESC, item
@@ -41,7 +41,7 @@ FROM (
 -- The server compares this row with what it knows of the days.
 -- name: closing
 UNION ALL
-SELECT 'check', concat(toString(count()), ' ', toString(sum(stamp + rules))), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0
+SELECT 'check', concat(toString(count()), ' ', toString(sum(stamp + rules))), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0
 FROM q_columns.visits_v1 WHERE day BETWEEN first_stored AND last_stored)
 ORDER BY list != 'check', list, k, visitors DESC, amount DESC, item
 
@@ -57,10 +57,11 @@ level >= least_level AND day BETWEEN toDate(earlier_since, zone_of_days) AND toD
 -- name: totals
 SELECT recent, k, arrayUniq(groupArrayIf(who, passing > 0)) AS people, sum(passing) AS amounts, countIf(passing > 0) AS visits,
   arrayUniq(groupArrayIf(who, is_person)) AS senders, sum(size) AS sizes, sum(bounced) AS bounces,
-  sumIf(seconds, passing > 0) AS durations, max(who = cityHash64('$posthog_cookieless')) AS has_shared_id
+  sumIf(seconds, passing > 0) AS durations, max(who = cityHash64('$posthog_cookieless')) AS has_shared_id,
+  max(is_daily) AS has_daily_ids
 FROM (
   SELECT start >= since AS recent, interval_of(start, if(recent, first_day, earlier_day)) + 1 AS k,
-    {{passing views}} AS passing, who, is_person, size, bounced, seconds
+    {{passing views}} AS passing, who, is_person, is_daily, size, bounced, seconds
   FROM q_columns.visits_v1 WHERE {{in both periods}} AND {{row is kept}})
 GROUP BY GROUPING SETS ((recent), (recent, k))
 
@@ -68,7 +69,7 @@ GROUP BY GROUPING SETS ((recent), (recent, k))
 -- name: and lists of visits
 UNION ALL
 SELECT pair.1, pair.2, 0, people, if(endsWith(pair.1, '_pages'), visits, passing_sum) AS amounts, visits, 0, 0, bounces,
-  durations, 0, count() OVER (PARTITION BY pair.1)
+  durations, 0, 0, count() OVER (PARTITION BY pair.1)
 FROM (
   SELECT arrayFirst(one -> one.2 != '', [{{pairs}}]) AS pair, arrayUniq(groupArray(who)) AS people,
     sum(passing) AS passing_sum, count() AS visits, sum(bounced) AS bounces, sum(seconds) AS durations

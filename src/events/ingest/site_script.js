@@ -125,12 +125,12 @@
     if (isIgnored()) return;
     last = Date.now();
     unsent.push(JSON.stringify({
-      event, uuid: uuid(), timestamp: new Date(),
+      event, uuid: uuid(), timestamp: new Date(), distinct_id: user || kept() || DAILY,
       properties: {
         $lib: 'tallyman.js', $cookieless_mode: 'device', $cookieless_extra: extra, $is_identified: !!user,
         // A file that is opened from disk has no host, and the daily ID needs one.
         $host: location.host || 'localhost',
-        ...(page || here()), ...device, ...properties, distinct_id: user || kept() || DAILY,
+        ...(page || here()), ...device, ...properties,
       },
     }));
     queueMicrotask(send);

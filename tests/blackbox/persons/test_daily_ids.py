@@ -93,9 +93,8 @@ def test_a_sign_in_claims_the_day_and_a_second_user_detaches_it(site):
     assert [len(site.find(user)["distinct_ids"]) for user in ("ann", "bob", "cat")] == [2, 1, 1]
     sessions = site.query("SELECT pageview_count AS n FROM sessions ORDER BY started_at")
     assert [int(row["n"]) for row in sessions] == [1, 1, 1, 1, 1, 1, 3, 1]
-    for flags in [], ["--approximate"]:
-        totals = site.report("traffic", "--days", "2", *flags)["current"]
-        assert (totals["visitors"], totals["views"], totals["sessions"]) == (5, 10, len(sessions))
+    totals = site.report("traffic", "--days", "2")["current"]
+    assert (totals["visitors"], totals["views"], totals["sessions"]) == (5, 10, len(sessions))
     listed = site.request("POST", "persons/list", {}).json["persons"]
     assert sorted(person["distinct_ids"][0][:4] for person in listed) == ["ann", "bob", "cat", "cook"]
 

@@ -86,6 +86,23 @@ def test_filters_that_match_nothing_and_the_cookieless_id_have_their_hints(serve
     assert "cookieless" in site.check()["hint"]
 
 
+def test_daily_ids_count_for_their_user_or_have_a_hint(server):
+    def daily(user, time, address, **more):
+        return view(user, time, **{"$cookieless_mode": "device", "$session_id": None, "$ip": address,
+                                   "$host": "shop.example", "$raw_user_agent": "Browser"}, **more)
+
+    site, nobody = server.sites.pop(), "$posthog_cookieless"
+    site.send(daily(nobody, "04-01T10:00", "203.0.113.1"),
+              daily("ann", "04-01T10:01", "203.0.113.1", event="$identify", **{"$anon_distinct_id": nobody}),
+              daily("ann", "04-01T10:02", "203.0.113.1"))
+    report = site.check()
+    assert (report["current"]["visitors"], report["current"]["sessions"], report["hint"]) == (1, 1, None)
+    site.send(daily(nobody, "04-01T10:00", "203.0.113.2"))
+    for request in {}, {"filters": {"page": "/"}}:
+        assert site.check(**request)["hint"] == "visitors without a stored ID count once a day"
+    assert site.check(**{"from": "2025-04-01", "to": "2025-04-01"})["hint"] is None
+
+
 @pytest.mark.parametrize("request_", [
     {"approximate": False}, {"exact": True}, {"interval": "hour"}, {"filters": {"event": "signup"}},
     {"person_filters": {"tier": "team"}}, {"from": "2098-01-01", "to": "2098-01-02"}])

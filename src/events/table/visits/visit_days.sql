@@ -18,6 +18,7 @@ CREATE TABLE IF NOT EXISTS tallyman.visits_v1 (
   session_key UInt64 CODEC(LZ4),
   is_somebody UInt8,
   is_person UInt8,
+  is_daily UInt8,
   views UInt32,
   size UInt32,
   seconds UInt32,
@@ -170,7 +171,7 @@ tracked AS (
     intHash64(actor + 2 * nobody) + session_key AS stream
   FROM parts LEFT ANY JOIN links USING (sender))
 SELECT {{project}}, toDate({{first day}}), least(bitCount(bitXor(who, who - 1)) - 1, 12), started_at, who, shared_key,
-  is_somebody, is_person, pageview_count, size, duration, bounced,
+  is_somebody, is_person, is_daily, pageview_count, size, duration, bounced,
   {{origin's owner}}, if(pageview_count > 0, {{channel}}, ''), origin, utm_source, utm_medium,
   fields[4], fields[5], fields[6], fields[7], fields[8], entry_path, exit_path, seen, sites, sent,
   {{stamp}}, {{rules}}, {{links version}}, {{before}}
@@ -180,7 +181,7 @@ FROM (
     toLowCardinality(fields[3]) AS utm_medium
   FROM (
     SELECT any(actor) AS who, NOT any(nobody) AS is_somebody, max(by_person > 0 AND NOT nobody) AS is_person,
-      {{session figures}},
+      any({{is an unclaimed daily ID}}) AS is_daily, {{session figures}},
       any(if(timed, cityHash64(stream, opened, toDate({{first day}})), session_key)) AS shared_key,
       sum(part_size) AS size,
       argMinIf(toString(origins), by_beginning, viewed) AS first_origins,
