@@ -20,8 +20,8 @@ bool put_folder_named(const struct tus_session *target, struct slice path, struc
 /* For a session, whose file is absolute. */
 bool put_folder_of(const struct tus_session *file, struct put_folder *out);
 
-/* Locks all of `keys`, PUT_KEY_SIZE bytes each, or none. False if another command has one. Otherwise
- * close *fd to unlock; it is negative if the session directory cannot hold locks. */
+/* Locks all of `keys`, PUT_KEY_SIZE bytes each, or none. False if another command has one.
+ * Otherwise close *fd to unlock; it is negative if the session directory cannot hold locks. */
 bool put_folders_try_lock(const char *dir, struct slice keys, bool create, int *fd);
 
 #endif

@@ -1,8 +1,8 @@
 /* put_records: folders.sqlite in the session directory, which remembers the accepted files of each
  * folder after its `put` has ended.
  *
- * A record is made from a KEY.done file before that is removed (put_list.h), so a kill at any moment
- * leaves one of the two. A lost record costs a second copy, and nothing else. */
+ * A record is made from a KEY.done file before that is removed (put_list.h), so a kill at any
+ * moment leaves one of the two. A lost record costs a second copy, and nothing else. */
 #ifndef CLIENT_PUT_RECORDS_H
 #define CLIENT_PUT_RECORDS_H
 

@@ -382,20 +382,13 @@ static bool set_limit(struct http_limits *l, const char *name, unsigned value)
         const char *name;
         unsigned *at;
     } table[] = {
-        {"connections_max", &l->connections_max},
-        {"head_bytes_max", &l->head_bytes_max},
-        {"target_bytes_max", &l->target_bytes_max},
-        {"fields_max", &l->fields_max},
-        {"pipeline_max", &l->pipeline_max},
-        {"admission_wait_ms", &l->admission_wait_ms},
-        {"idle_evict_ms", &l->idle_evict_ms},
-        {"head_timeout_ms", &l->head_timeout_ms},
-        {"idle_timeout_ms", &l->idle_timeout_ms},
-        {"body_stall_ms", &l->body_stall_ms},
-        {"write_stall_ms", &l->write_stall_ms},
-        {"grace_ms", &l->grace_ms},
-        {"linger_bytes_max", &l->linger_bytes_max},
-        {"workers", &l->workers},
+        {"connections_max", &l->connections_max},   {"head_bytes_max", &l->head_bytes_max},
+        {"target_bytes_max", &l->target_bytes_max}, {"fields_max", &l->fields_max},
+        {"pipeline_max", &l->pipeline_max},         {"admission_wait_ms", &l->admission_wait_ms},
+        {"idle_evict_ms", &l->idle_evict_ms},       {"head_timeout_ms", &l->head_timeout_ms},
+        {"idle_timeout_ms", &l->idle_timeout_ms},   {"body_stall_ms", &l->body_stall_ms},
+        {"write_stall_ms", &l->write_stall_ms},     {"grace_ms", &l->grace_ms},
+        {"linger_bytes_max", &l->linger_bytes_max}, {"workers", &l->workers},
         {"work_queue_max", &l->work_queue_max},
     };
 

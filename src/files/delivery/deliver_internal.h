@@ -216,7 +216,7 @@ enum deliver_replan_result {
 };
 /* Gives the artifact's package the project's current settings, unless it has been sent. */
 enum deliver_replan_result deliver_replan(struct deliver *d, const char *object_id);
-/* The same for a package whose attempt the caller has yet to begin. True if its plan was replaced. */
+/* The same for a package whose attempt the caller has yet to begin. True if it got a new plan. */
 bool deliver_replan_own(struct deliver *d, const char *package_id);
 /* True if the project's current settings would give the package another plan. */
 bool deliver_plan_outdated(struct deliver *d, const struct delivery_work *work);

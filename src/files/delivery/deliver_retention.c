@@ -34,7 +34,7 @@ static int add_to_checksum(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return 0;
 }
 
-/* Starts a pass over all projects, and one over the waiting packages, if any setting has changed. */
+/* Starts a pass over all projects, and one over waiting packages, if a setting has changed. */
 static int poll_settings(struct deliver *d, struct err *e)
 {
     struct deliver_retention *state = &d->retention;
