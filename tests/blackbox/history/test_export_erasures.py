@@ -57,6 +57,7 @@ def withhold(lines, select):
             if "event_id" in line and select(line) else line for line in lines]
 
 
+@pytest.mark.costly
 def test_an_export_carries_only_the_erasures_that_it_needs(auditor):
     server = auditor.server
     fill(server, 6)
@@ -116,6 +117,7 @@ def test_a_later_neighbour_that_is_an_erasure_is_carried(auditor):
     accepted(auditor, lines)
 
 
+@pytest.mark.costly
 def test_erasures_after_the_checkpoint_are_proved_under_a_later_one(auditor):
     server = auditor.server
     fill(server, 5)
@@ -131,6 +133,7 @@ def test_erasures_after_the_checkpoint_are_proved_under_a_later_one(auditor):
     assert "extends" in auditor.check(text_of(export(auditor, "--size", 9)), since=held)
 
 
+@pytest.mark.costly
 def test_every_alteration_of_the_erasures_is_refused(auditor, make_server, workdir):
     server = auditor.server
     fill(server, 5)
