@@ -37,7 +37,7 @@ def test_refused_uploads_are_counted_with_the_latest_reason(make_server, workdir
     assert on_disk() == before and files("other")["refused"] == 0
     checksum = base64.b64encode(b"blake3:" + b"0" * 64).decode()
     location = create(**with_key, **{"Upload-Metadata": f"checksum {checksum}"}).headers["location"]
-    assert server.request("PATCH", location, body=b"abc", headers={
-        "Tus-Resumable": "1.0.0", "Upload-Offset": "0", "Content-Type": "application/offset+octet-stream"}).status == 422
+    headers = {"Tus-Resumable": "1.0.0", "Upload-Offset": "0", "Content-Type": "application/offset+octet-stream"}
+    assert server.request("PATCH", location, body=b"abc", headers=headers).status == 422
     assert files()["refused"] == 5
     assert server.get("/api/v1/status", unix=True).json["problems"] == []
