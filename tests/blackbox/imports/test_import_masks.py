@@ -47,7 +47,8 @@ def test_a_masked_line_is_the_same_event_as_the_line_as_written(shared, text):
     assert load(shared, project, text) == (1, 0, 0)
     assert MASKED in project.row()["properties"] and SECRET not in json.dumps(project.row())
     key = project.key("service", "w", ["events:write"])
-    assert shared.post(project.api + "/import", text.encode(), {"Authorization": f"Bearer {key}"}).json["duplicates"] == 1
+    as_written = shared.post(project.api + "/import", text.encode(), {"Authorization": f"Bearer {key}"})
+    assert as_written.json["duplicates"] == 1
 
 
 @pytest.mark.parametrize("text, identity", CONVERTED.values(), ids=CONVERTED)

@@ -130,8 +130,8 @@ def test_a_wrong_option_stores_nothing(client, workdir):
     for name in "bc":
         client.server.cli("import", client.name, "-", "--id", "order_id", input=(workdir / name).read_text(), check=2)
     assert stored_times(client) == {}
-    assert load(client, HEADER + "e,u,2024-01-31,new,\n", workdir / "a", "--id", "order_id", "--timezone", "UTC")[0] == (
-        6001, 0, 0)
+    piped = HEADER + "e,u,2024-01-31,new,\n"
+    assert load(client, piped, workdir / "a", "--id", "order_id", "--timezone", "UTC")[0] == (6001, 0, 0)
 
 
 def test_the_overlap_warning_gives_the_time_for_before(client):
