@@ -85,6 +85,21 @@ static void print_retention_effect(struct slice project)
     }
 }
 
+static void print_destination_effect(struct slice project)
+{
+    struct slice effect;
+
+    if (!json_member(project, SLICE("destination_effect"), &effect)) {
+        return;
+    }
+    api_print(effect, "waiting files that go to this destination: {files_following}\n"
+                      "delivered files that stay where they are: {files_staying}\n");
+    if (!slice_eq(api_text(effect, "files_staying"), SLICE("0"))) {
+        output_put(SLICE("  move them yourself, or see docs/guides/file-delivery.md"
+                         "#change-the-destination\n"));
+    }
+}
+
 static bool print_changed(struct slice project)
 {
     api_print(project, "project {id}\n");
@@ -92,6 +107,7 @@ static bool print_changed(struct slice project)
     print_destination("artifacts ", project);
     project_settings_print(project, 26); /* artifacts.credentials_file */
     print_retention_effect(project);
+    print_destination_effect(project);
     if (api_text(project, "dry_run").len > 0) {
         output_put(SLICE("dry run: nothing was changed\n"));
     }
@@ -344,6 +360,7 @@ const struct command_style project_styles[] = {
      .help = "A project's ID has 1 to 63 lower-case letters, digits, '_' and '-'.\n"},
     {"update-project", .options = options, .run = run_save, .print = print_changed,
      .help = "Changes apply to new files, and to undelivered ones after `tallyman park retry`.\n"
+             "Files that are not yet sent follow a new sink, directory or bucket by themselves.\n"
              "A retention also applies to delivered files; --dry-run shows what it would delete.\n"
              "It is for files only; see `tallyman event-retention` for events.\n"
              "An empty value restores the default.\n"},
