@@ -19,6 +19,15 @@ static constexpr uint64_t SERVER_POLL_MS = 1000;
 /* The clock may be set, or the machine suspended, during a pause. */
 static constexpr uint64_t PAUSE_MAX_MS = 600'000;
 
+void backup_schedule_let_server_start(const char *data, const struct client_target *server)
+{
+    uint64_t deadline_ns = os_clock_mono_ns() + server->retry_s * NS_PER_S;
+
+    while (os_clock_mono_ns() < deadline_ns && !server_reserve_request(data, server)) {
+        pause_ms(SERVER_POLL_MS);
+    }
+}
+
 static uint64_t ms_until_due(const struct backup_schedule *s)
 {
     struct backup_about last;

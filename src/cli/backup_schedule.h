@@ -1,4 +1,4 @@
-/* backup_schedule: when `backup --every` makes the next backup in a directory. */
+/* backup_schedule: when `backup --every` makes the next backup. */
 #ifndef CLI_BACKUP_SCHEDULE_H
 #define CLI_BACKUP_SCHEDULE_H
 
@@ -6,6 +6,11 @@
 
 #include "client/client.h"
 
+/* For a bucket, whose schedule also backs up a stopped server: waits up to `retry_s` for one that
+ * was started at the same time, and which a run would keep from starting. */
+void backup_schedule_let_server_start(const char *data, const struct client_target *server);
+
+/* Of a directory. */
 struct backup_schedule {
     const char *dir, *data;
     const struct client_target *server;

@@ -234,6 +234,9 @@ static int dispatch(const char *location, struct request *q)
     q->offsite.options.replace = q->local.replace;
     q->offsite.options.scheduled = q->offsite.every_s != 0;
     q->offsite.target.retry_s = q->server.retry_s;
+    if (q->offsite.options.scheduled) {
+        backup_schedule_let_server_start(data, &q->server);
+    }
     return backup_offsite(&q->offsite, data, &q->server, q->json);
 }
 

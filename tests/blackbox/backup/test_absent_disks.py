@@ -107,7 +107,8 @@ def overlay(mounts, point):  # noqa: F811
     layers = {name: mounts.workdir / name for name in ("lowerdir", "upperdir", "workdir")}
     for path in layers.values():
         path.mkdir()
-    return mounts.mount(point, "overlay", "-t", "overlay", "-o", ",".join(f"{name}={path}" for name, path in layers.items()))
+    options = ",".join(f"{name}={path}" for name, path in layers.items())
+    return mounts.mount(point, "overlay", "-t", "overlay", "-o", options)
 
 
 def test_a_containers_own_layer_takes_no_backup_and_no_file(world):

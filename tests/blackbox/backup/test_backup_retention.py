@@ -132,6 +132,33 @@ def test_making_room_spares_the_latest_intact_backup(full):
 
 @no_engine
 @pytest.mark.privileged
+def test_making_room_spares_the_backup_before_a_replace(full):
+    server, place, older = full
+    server.stop()
+    (server.data / "tallyman.sqlite").write_bytes(older)
+    server.cli("backup", place, "--replace", check=0)
+    for _ in range(4):
+        server.cli("backup", place, check=0)
+    assert numbers(place)[0] == 4 and 5 not in numbers(place)
+
+
+@no_engine
+@pytest.mark.privileged
+def test_old_backups_make_room_on_the_disk_of_the_data(mounts, make_server, workdir):  # noqa: F811
+    disk = mounts.mount(workdir / "disk", mounts.image("disk", mib=48))
+    server, place = make_server("--generation-bytes", "6MiB", name="disk/data"), disk / "backups"
+    client = Client(server)
+    client.capture()
+    for n in range(5):
+        append(server, f"large{n}", 900_000)
+    for _ in range(7):
+        done = server.cli("backup", place, check=0)
+    assert "has room for only" in done.stderr and 2 <= len(numbers(place)) < 7 and numbers(place)[-1] == 7
+    assert client.capture()
+
+
+@no_engine
+@pytest.mark.privileged
 def test_a_number_that_was_chosen_is_not_lowered(full):
     server, place, _ = full
     (place.parent / "filler").unlink()

@@ -13,7 +13,8 @@ from waiting import wait_for
 def schedule(server, place, every):
     log = place.parent / "schedule.log"
     with log.open("w") as file:
-        process = subprocess.Popen([BINARY, "backup", place, "--data", server.data, "--every", every], stdout=file, stderr=file)
+        process = subprocess.Popen([BINARY, "backup", place, "--data", server.data, "--every", every],
+                                   stdout=file, stderr=file)
     try:
         yield log.read_text
     finally:
@@ -22,7 +23,7 @@ def schedule(server, place, every):
 
 
 def latest(place):
-    return max((int(path.stem[7:]) + 1 for path in place.glob("backup-*.json")), default=int((place / "backup.json").exists()))
+    return max((int(tree.name[5:]) for tree in place.glob("tree-*")), default=0)
 
 
 @pytest.mark.costly

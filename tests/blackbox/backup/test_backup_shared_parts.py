@@ -23,8 +23,8 @@ def test_a_renamed_part_is_shared_unless_its_copy_is_damaged(server, workdir):
 
     site, other, place = Client(server), Client(server), workdir / "backups"
     for _ in range(3):
-        site.capture_all([{"event": "e", "timestamp": "2026-01-01T00:00:00Z", "properties": {"p": os.urandom(20000).hex()}}
-                          for _ in range(20)])
+        site.capture_all([{"event": "e", "timestamp": "2026-01-01T00:00:00Z",
+                           "properties": {"p": os.urandom(20000).hex()}} for _ in range(20)])
     server.settle()
     erase_and_back_up("first")
     second = erase_and_back_up("second")

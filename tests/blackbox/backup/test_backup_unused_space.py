@@ -20,15 +20,16 @@ def leave_deleted_text(path, auto_vacuum="INCREMENTAL", page_size=4096):
     """In the gaps and free blocks of tables and indexes, behind overflowing rows, and in free pages."""
     rng = random.Random(1)
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as db:
-        db.executescript(f"""PRAGMA journal_mode=DELETE; PRAGMA auto_vacuum={auto_vacuum}; PRAGMA page_size={page_size}; VACUUM;
-            PRAGMA secure_delete=OFF; PRAGMA cache_size=-50000""")
+        db.executescript(f"""PRAGMA journal_mode=DELETE; PRAGMA auto_vacuum={auto_vacuum};
+            PRAGMA page_size={page_size}; VACUUM; PRAGMA secure_delete=OFF; PRAGMA cache_size=-50000""")
         db.execute("BEGIN")
         for count, share in (600, 0.7), (150, 0):
             for _ in range(count):
                 word = GONE.decode() if rng.random() < share else rng.randbytes(9).hex()
                 text = rng.randbytes(4).hex() + word * rng.choice([1, 5, 60, 230, 700])
                 db.execute("INSERT INTO meta VALUES (?, 1)", (text,))  # stored as an index
-                db.execute("INSERT INTO sqlite_sequence(rowid, name, seq) VALUES (?, ?, 1)", (rng.getrandbits(48), text))
+                db.execute("INSERT INTO sqlite_sequence(rowid, name, seq) VALUES (?, ?, 1)",
+                           (rng.getrandbits(48), text))
             for table in "meta", "sqlite_sequence":
                 db.execute(f"DELETE FROM {table} WHERE instr(name, ?)", (GONE.decode(),))
         db.execute("COMMIT")

@@ -21,7 +21,7 @@ def zero_first_page(data, table):
 
 
 def first_scheduled_run(bucket, data):
-    command = [BINARY, "backup", *bucket.args(), "--data", data, "--every", "1d", "--json"]
+    command = [BINARY, "backup", *bucket.args(), "--data", data, "--every", "1d", "--retry", "1", "--json"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         try:
             return json.loads(process.stdout.readline())

@@ -152,7 +152,8 @@ def test_uploads_and_backups_stop_before_a_busy_project(server, workdir):
 
     busy, other = Client(server), Client(server)
     (workdir / "out").mkdir()
-    server.cli("project", "set", other.name, "--no-require-key", "--no-require-checksum", "--directory", workdir / "out", check=0)
+    server.cli("project", "set", other.name, "--no-require-key", "--no-require-checksum",
+               "--directory", workdir / "out", check=0)
     leave(server, 9)
     assert upload() == 201, "a server without events keeps no space for them"
     server.cli("backup", server.data.parent / "backup", check=0)
