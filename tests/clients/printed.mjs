@@ -39,7 +39,7 @@ export function printedSnippets() {
   const run = read('scripts/demo').split('\n').filter((line) => BROWSER_CODE.test(line))
   return [
     ...['README.md', ...pages.map((name) => `docs/${name}`)].flatMap(ofPage),
-    ...run.map((line) => ({ where: 'scripts/demo', code: line.trim().replace(/^\S+ +/, '') })),
+    ...run.map((line) => ({ where: 'scripts/demo', code: line.trim().replace(/^.+? {2,}/, '') })),
   ]
 }
 

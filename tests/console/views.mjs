@@ -59,6 +59,8 @@ test('a project is created by keyboard, and shows its snippets', async () => {
   await page.keyboard.type('shop\n');
   await see('Connect an SDK');
   token = (await server.api('/api/v1/projects/shop')).capture_token;
+  await see(`${server.url}/static/site.js?key=${token}`);
+  await page.getByRole('combobox', { name: 'SDK' }).selectOption('PostHog, HTML');
   await see(`})('${token}', { api_host: '${server.url}', disable_surveys: true, defaults: '2025-05-24', });`);
   await audit('setup');
 });

@@ -127,7 +127,7 @@ def test_an_erasure_takes_the_claimed_days_and_leaves_a_detached_one(site):
     two_users_and_a_household(site)
     site.settle()
     rows = site.server.cli("query", site.name, "SELECT * FROM events", "--format", "ndjson", check=0).stdout
-    site.cli("erase", "ann", "bob", "--yes")
+    site.cli("erase", "ann", "bob", "--no-physical", "--yes")
     assert site.views_by_person() == [[10], [31], [60]]
     site.server.cli("import", "--project", site.name, "-", input=rows, check=0)
     site.cli("rebuild", "--yes")
