@@ -110,6 +110,20 @@ static int put_absolute_path(struct buf *body, const char *name, const char *pat
     return 0;
 }
 
+static bool read_number(const struct field *f, const char *value, uint64_t *number)
+{
+    uint64_t ms;
+
+    if (!f->seconds) {
+        return args_u64(value, number);
+    }
+    if (!units_parse_duration(slice_cstr(value), 1000, &ms) || ms % 1000 != 0) {
+        return false;
+    }
+    *number = ms / 1000;
+    return true;
+}
+
 static int put_member(struct buf *body, const struct field *f, const char *value, struct err *e)
 {
     bool nested = f->type == FIELD_OBJECT || f->type == FIELD_OBJECTS;
@@ -143,7 +157,7 @@ static int put_member(struct buf *body, const struct field *f, const char *value
         r = err_set(e, ERR_USAGE, "must be a size, such as 500MB or 1GiB");
     } else if (f->path && value[0] != '/') {
         r = put_absolute_path(body, f->name, value, e);
-    } else if (f->type == FIELD_INT && args_u64(value, &number)) {
+    } else if (f->type == FIELD_INT && read_number(f, value, &number)) {
         jw_uint(body, f->name, number);
     } else if (f->type == FIELD_TEXTS && f->words) {
         jw_words(body, f->name, value);
@@ -183,7 +197,7 @@ static bool is_bad_number(const struct field *f, const char *value)
     if (f->type != FIELD_INT || f->in == IN_PATH || f->size || (f->nullable && value[0] == '\0')) {
         return false;
     }
-    return !args_u64(value, &number) || number < (uint64_t)f->min ||
+    return !read_number(f, value, &number) || number < (uint64_t)f->min ||
            (f->max != 0 && number > (uint64_t)f->max);
 }
 
@@ -208,8 +222,9 @@ static int build_request(const struct command *c, struct buf parts[3])
         } else if (c->values[i] == NULL) {
             r = field_is_required(f) ? err_set(&e, ERR_USAGE, "must be given") : 0;
         } else if (is_bad_number(f, c->values[i])) {
-            r = err_set(&e, ERR_USAGE, "must be a number from %lld to %lld", (long long)f->min,
-                        (long long)(f->max != 0 ? f->max : INT64_MAX));
+            r = err_set(&e, ERR_USAGE, "must be a number from %lld to %lld%s", (long long)f->min,
+                        (long long)(f->max != 0 ? f->max : INT64_MAX),
+                        f->seconds ? " seconds, or such a time with a unit, as in 30d" : "");
         } else if (f->in == IN_PATH) {
             buf_put(&parts[IN_PATH], path, strcspn(path, "{"));
             api_put_path(&parts[IN_PATH], "", slice_cstr(c->values[i]));

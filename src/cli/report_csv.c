@@ -58,22 +58,27 @@ static bool any_row_has(struct slice rows, const char *name)
     return false;
 }
 
-/* Optional fields come last, and have a column only if a row has them. */
-static const struct field *end_of(const struct field *columns, struct slice rows)
+/* A bit for each field that has no column: the optional ones that no row has. */
+static uint64_t find_absent(const struct field *columns, struct slice rows)
 {
-    while (columns->name != NULL && (!columns->optional || any_row_has(rows, columns->name))) {
-        columns++;
+    uint64_t absent = 0;
+
+    for (size_t i = 0; columns[i].name != NULL; i++) {
+        absent |= (uint64_t)(columns[i].optional && !any_row_has(rows, columns[i].name)) << i;
     }
-    return columns;
+    return absent;
 }
 
 /* Without a row, writes the heading. */
-static void put_line(struct buf *csv, const struct field *columns, const struct field *end,
-                     size_t numbers, const struct slice *row)
+static void put_line(struct buf *csv, const struct field *columns, uint64_t absent, size_t numbers,
+                     const struct slice *row)
 {
-    for (const struct field *f = columns; f != end; f++) {
+    for (const struct field *f = columns; f->name != NULL; f++) {
         struct slice value;
 
+        if ((absent >> (f - columns) & 1) != 0) {
+            continue;
+        }
         if (row == NULL || !json_member(*row, slice_cstr(f->name), &value)) {
             value = SLICE("null");
         }
@@ -103,13 +108,13 @@ int report_csv_print(const struct command *c, const struct report_table *table, 
 {
     struct json_iter it = json_iter_array(buf_slice(&table->rows));
     size_t numbers = count_numbers(table->columns, buf_slice(&table->rows));
-    const struct field *end = end_of(table->columns, buf_slice(&table->rows));
+    uint64_t absent = find_absent(table->columns, buf_slice(&table->rows));
     struct buf csv = {0}, safe = {0};
     int code = EXIT_DONE;
 
-    put_line(&csv, table->columns, end, numbers, NULL);
+    put_line(&csv, table->columns, absent, numbers, NULL);
     for (struct slice row; json_next_element(&it, &row);) {
-        put_line(&csv, table->columns, end, numbers, &row);
+        put_line(&csv, table->columns, absent, numbers, &row);
     }
     if (spreadsheet) {
         spreadsheet_from_csv(&safe, buf_slice(&csv));

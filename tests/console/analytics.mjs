@@ -183,10 +183,10 @@ export function analyticsTests() {
     await choose('Break down by', 'Profile value…');
     await page.getByLabel('Name in the profile').fill('plan');
     await click('Apply');
-    await shows(rows.locator('td'), ['pro', '40', '1', '2', '20']);
+    await shows(rows.locator('td'), ['pro', '40', '1', '2', '20', '2']);
     await choose('Of property', 'price');
     await choose('Break down by', 'Channel of the session');
-    await shows(rows.locator('td'), ['Search', '49.9', '1', '2', '49.9']);
+    await shows(rows.locator('td'), ['Search', '49.90', '1', '2', '49.90', '1']);
     await see('not numbers: 1 value of price');
 
     await open(`projects/blog/funnels?step=$pageview&step=purchase&step=$pageview&${WEEK}`);
@@ -422,12 +422,12 @@ export function analyticsTests() {
     await audit('saved');
     await page.unrouteAll();
     assert.equal(most, 2);
-    for (const [label, lines] of [['trend chart', /^\ufeff"plan","Day","Mean","Persons","Events","Sum"\n/],
-      ['trend totals', /^\ufeff"plan","Mean","Persons","Events","Sum"\n/], ['retention', /^\ufeff"Cohort","Persons","Day 0 \(%\)",/],
+    for (const [label, lines] of [['trend chart', /^\ufeff"plan","Day","Mean","Persons","Events","Sum","Values"\n/],
+      ['trend totals', /^\ufeff"plan","Mean","Persons","Events","Sum","Values"\n/], ['retention', /^\ufeff"Cohort","Persons","Day 0 \(%\)",/],
       ['traffic totals', /"Bounce rate \(%\)","Session length \(s\)","Events"\n"Current","2025-03-24","2025-03-30",,5,/]]) {
       assert.match(await downloaded(`Download ${label} CSV`), lines);
     }
-    assert.match(await downloaded('Download funnel CSV'), /\n2,"signup",1,25,3,0,60\n$/);
+    assert.match(await downloaded('Download funnel CSV'), /\n2,"signup",1,25,3,0,60,0\n$/);
     await click('Delete Recent');
     await click('Delete report');
     await shows(page.locator('article h2 a'), [MARKUP, 'Returns', 'Seats', 'Site']);

@@ -148,7 +148,7 @@ export function exampleTests() {
     await visit(await startSite(t, 'shop', sitePage));
     await open('projects/shop/trends?days=7');
     await shows(offered, ['Scroll depth', 'Outbound links', 'Downloads']);
-    await example('Scroll depth', ['Page that was left', 'Mean', 'Persons', 'Events'], { '/': '25%', '/pricing': '100%' });
+    await example('Scroll depth', ['Page that was left', 'Mean', 'Persons', 'Events', 'Values'], { '/': '25%', '/pricing': '100%' });
     await example('Outbound links', ['Outbound link', 'Events', 'Persons'],
       { 'https://partner.example/offer': '2', 'https://cdn.example/app.ZIP?v=2': '1' });
     await example('Downloads', ['Downloaded file', 'Events', 'Persons'],
@@ -168,7 +168,7 @@ export function exampleTests() {
     await visitor.close();
     const rating = ms > 4000 ? 'Poor' : ms > 2500 ? 'Needs improvement' : 'Good';
     await open('projects/vital/trends?days=7');
-    await example('Web vitals', ['Page', '75th percentile', 'Persons', 'Events', 'Median'],
+    await example('Web vitals', ['Page', '75th percentile', 'Persons', 'Events', 'Median', 'Values'],
       { [`/pricing${rating}`]: `${ms.toLocaleString('en')} ms` });
   });
 

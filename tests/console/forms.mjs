@@ -361,6 +361,7 @@ test('a shared link works without the newest functions, and says when it is revo
   await see('Next pages');
   await server.cli('key', 'revoke', 'shop', key.id);
   await click('Refresh');
-  await see('This link was revoked. Ask for a new one.');
+  await see('This link does not work');
+  assert.equal(await page.locator('.metrics').count(), 0);
   await audit('revoked-link');
 });

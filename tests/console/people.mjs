@@ -78,7 +78,7 @@ export function peopleTests() {
     assert.ok(x + width < 375 - 16, 'a phone shows the sum');
     await click('Show more');
     await see('Showing the 100 largest of 111 values, by sum');
-    await shows(rows.last().locator('td'), ['(11 other values)', '110', '–', '11', '10']);
+    await shows(rows.last().locator('td'), ['(11 other values)', '110', '–', '11', '10', '11']);
     assert.equal((await lines('trend totals')).reduce((sum, line) => sum + Number(line.split(',')[1]), 0), 6100);
     assert.equal((await lines('trend chart')).length, 8 * 7);
     await open(`projects/team/trends?event=invited&${WEEK}`);

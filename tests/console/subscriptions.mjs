@@ -34,6 +34,10 @@ export function subscriptionTests() {
     // z is 1.90, 1.97, -2.06, 2.43 and 2.75. The thresholds are 1.96, and 2.69 for seven comparisons.
     assert.deepEqual([verdict(127), verdict(128), verdict(74), verdict(135, 7), verdict(140, 7), verdict(5, 1, 10)],
       ['unclear', 'better', 'worse', 'unclear', 'better', 'few']);
+    assert.equal(intervalText({ converted: 12, entered: 50000 }), '0.014% to 0.042%');
+    const against = (converted, entered) => compareRates({ converted, entered }, { converted: 500, entered: 10000 }, 1);
+    assert.deepEqual([against(30, 40), against(1, 1), against(1, 2), against(0, 40)], ['better', 'few', 'few', 'few']);
+    assert.equal(compareRates({ converted: 30, entered: 300 }, { converted: 30, entered: 600, moved: 300 }, 1), 'moved');
   });
 
   test('a funnel shows the open apart, and says whether variants differ', async () => {
@@ -41,11 +45,20 @@ export function subscriptionTests() {
     await server.cli('wait');
     await open(FUNNEL);
     await see('within the window of 14 days');
+    await see('A longer window would count them.');
+    await click('35 late (17.2%)');
+    await see('35 persons', dialog);
+    await click('Close');
+    await choose('Within', 'Other…');
+    await dialog.getByLabel('Length').fill('16');
+    await click('Apply');
+    await see('17.2% converted: 35 of 203 persons');
+    assert.match(page.url(), /window=1382400/);
     await choose('Within', '60 days');
     await see('17.2% converted: 35 of 203 persons');
     await choose('Within', '30 days');
     await see('165 dropped off');
-    assert.match(await downloaded('Download funnel CSV'), /"Dropped off","Still open","Median time \(s\)"\n.*\n2,"paid",35,17.2,165,3,1296000\n$/);
+    assert.match(await downloaded('Download funnel CSV'), /"Dropped off","Still open","Median time \(s\)","Late"\n.*\n2,"paid",35,17.2,165,3,1296000,0\n$/);
     await click('165 dropped off (81.3%)');
     await see('of 165 persons', dialog);
     await click('Close');
@@ -72,7 +85,7 @@ export function subscriptionTests() {
     await shows(rows.locator('td:nth-child(6)'), [...Array(5).fill('0'), '3']);
     assert.equal(await page.getByText('Showing the').count(), 0);
     await audit('funnel-weeks');
-    assert.match((await downloaded('Download funnel by week CSV')).trim(), /^"Started",.*,"Partial days"\n[^]*,0,"0% to 56.2%",3,0,3,\d?$/);
+    assert.match((await downloaded('Download funnel by week CSV')).trim(), /^"Started",.*,"Dropped off","Late","Partial days"\n[^]*,0,"0% to 56.2%",3,0,3,0,0,\d?$/);
     await rows.last().locator('td:nth-child(6)').getByRole('button').click();
     await shows(dialog.getByRole('link'), ['user200', 'user201', 'user202']);
     await click('Close');
@@ -91,8 +104,36 @@ export function subscriptionTests() {
     await follow('Trials');
     await choose('Break down by', 'Nothing');
     await see('17.6% converted: 18 of 102 accounts');
-    assert.equal(await page.locator('button.persons').count(), 0);
+    await see('Unsaved changes');
     await audit('funnel-accounts');
+    await click('2 still open (2%)');
+    await shows(dialog.locator('td'), ['firm100', 'firm101']);
+    await click('Close');
+  });
+
+  test('a saved report’s address opens its latest version, and a save over a newer one asks first', async () => {
+    const store = (days) => server.cli('saved-report', 'save', 'saas', 'Paid', 'trend', '--replace', '--request', JSON.stringify({ event: 'paid', days }));
+    const storedDays = async () => (await server.api('/api/v1/projects/saas/saved-reports')).reports.find(({ name }) => name === 'Paid').request.days;
+    await store(30);
+    await open('projects/saas/trends?saved=Paid');
+    await page.waitForURL(/days=30.*version=/);
+    await store(90);
+    await page.reload();
+    await page.waitForURL(/days=90/);
+    await choose('Period', 'Last 7 days');
+    await store(28);
+    await page.reload();
+    await see('Unsaved changes');
+    await click('Save');
+    await click('Save report');
+    await see('was changed elsewhere', dialog);
+    assert.equal(await storedDays(), 28);
+    await click('Save report');
+    await page.getByText('Unsaved changes').waitFor({ state: 'detached' });
+    assert.equal(await storedDays(), 7);
+    await choose('Period', 'Last 30 days');
+    await click('Discard changes');
+    await page.waitForURL(/days=7/);
   });
 
   test('a week that the period cuts is marked, and a phone shows every count', async () => {
@@ -117,9 +158,8 @@ export function subscriptionTests() {
     await follow('Revenue by source');
     await shows(page.locator('.totals td:nth-child(-n + 3)'), ['Search', '1,250', '25', 'Social', '500', '10']);
     await choose('Count by', 'Account: company');
-    await shows(page.locator('.totals th'), ['Channel of the first visit', 'Sum', 'Accounts', 'Events', 'Mean']);
+    await shows(page.locator('.totals th'), ['Channel of the first visit', 'Sum', 'Accounts', 'Events', 'Mean', 'Values']);
     await shows(page.locator('.totals td:nth-child(3)'), ['13', '5']);
-    assert.equal(await page.locator('button.persons, .selectable').count(), 0);
     await audit('revenue-accounts');
     await choose('Break down by', 'Group: company');
     await see('firm50', page.locator('.totals'));

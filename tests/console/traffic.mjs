@@ -185,7 +185,7 @@ test('a viewer gets an approximate report with a live count, but no exact report
   await other.close();
 });
 
-test('Compare uses whole days, and gives the least change where the earlier list was cut', async () => {
+test('Compare uses whole days, and gives exact figures where the earlier list was cut', async () => {
   await arrive(`projects/shop?${WEEK}`);
   await visitors(3);
   const compare = page.getByRole('combobox', { name: 'Compare' });
@@ -199,7 +199,7 @@ test('Compare uses whole days, and gives the least change where the earlier list
 
   await tabTo(compare);
   await page.keyboard.press('ArrowDown');
-  await shows(column(card('Pages'), 3), ['↓ 50%', '–', '–', ...Array(5).fill('↓ 100%')]);
+  await shows(column(card('Pages'), 3), ['↓ 50%', 'New', 'New', ...Array(5).fill('↓ 100%')]);
   await see(/Mar 24\s–\s30, 2025 with Mar 25\s–\s31, 2024/);
   await see('↓ 50% from 6', page.locator('.metrics'));
   await hasFocus(compare);
@@ -235,11 +235,11 @@ async function sendNews() {
 }
 const cellsOf = (at) => dialog.locator('tbody tr').nth(at).locator('td');
 
-test('Compare’s Details has what was lost and gained, for one further request', async () => {
+test('Compare’s Details has what was lost and gained, with a further request for each cut list', async () => {
   await sendNews();
   await arrive(`projects/news?compare=previous&${WEEK}`);
   await shows(card('Campaigns').locator('td'), ['winter', '0', '↓ 100%', '0']);
-  await see('103 rows; the CSV has the top 100 and 2 more from the earlier period.', card('Pages'));
+  await see('103 rows; the CSV has the top 100 and 2 more from the earlier period. 1 earlier row fell to zero.', card('Pages'));
   assert.equal((await downloaded('Download pages CSV')).trim().split('\n').length, 1 + 102);
   await press(button('Details', card('Referrers')));
   await press(button('Change', dialog));
@@ -247,32 +247,40 @@ test('Compare’s Details has what was lost and gained, for one further request'
   await shows(cellsOf(0), ['new.example', '8', '0', '↑ 8', 'New', '8', '100%', '0s']);
   await shows(cellsOf(2), ['lost.example', '0', '9', '↓ 9', '↓ 100%', '0', '–', '–']);
   await audit('compare-referrers');
-  assert.equal(bodies().length, 2, 'whole lists need no request');
   await click('Close');
 
   await press(button('Details', card('Pages')));
   await press(button('Change', dialog));
-  await shows(cellsOf(0), ['/hit', '8', '< 3', '↑ ≥6', '↑ ≥300%', '8', '–']);
+  await shows(cellsOf(0), ['/hit', '8', '1', '↑ 7', '↑ 700%', '8', '–']);
   await page.keyboard.press('Enter');
   await shows(cellsOf(0), ['/gone', '0', '9', '↓ 9', '↓ 100%', '0', '–']);
   await shows(cellsOf(1), ['/fell', '1', '7', '↓ 6', '↓ 86%', '1', '–']);
   await see('Only the top 100 of 103 rows and the top 100 of 103 earlier rows', dialog);
   await audit('compare-pages');
   assert.deepEqual(bodies().slice(2).map(({ lists, from, filters }) => [lists, from, filters?.page.is]),
-    [[['pages'], '2025-03-24', ['/gone', '/fell']], [['page_times'], '2025-03-24', undefined]]);
+    [[['pages'], '2025-03-24', ['/gone', '/fell']], [['pages'], '2025-03-17', ['/hit', '/%D1%81%D0%B0%D0%B9%D1%82']],
+      [['page_times'], '2025-03-24', undefined]]);
   const file = await downloaded('Download pages details CSV');
   assert.match(file, /^\ufeff"Page","Visitors","Before","Change","Change \(%\)","Views","Time on page \(s\)"\n"\/gone",0,9,-9,-100,0,\n/);
-  assert.match(file, /\n"\/сайт",3,"fewer than 3","at least 1","at least 50",3,\n"\/hit",8,/);
+  assert.match(file, /\n"\/сайт",3,0,3,"New",3,\n"\/hit",8,/);
 
   // Only the earlier list is cut here, so the request is for that period.
   await arrive('projects/shop?compare=year&from=2025-03-24&to=2025-03-30');
   await visitors(3);
-  await page.route(TRAFFIC, (route) => route.fulfill({ status: 503, json: { message: 'the engine is starting' } }), { times: 1 });
-  await click('Details', card('Pages'));
-  await shows(cellsOf(2), ['/new', '1', '< 2', '–', '–', '1', '1m 0s']);
-  await click('Try again');
-  await shows(cellsOf(2), ['/new', '1', '0', '↑ 1', 'New', '1', '1m 0s']);
   assert.deepEqual([bodies().at(-1).from, bodies().at(-1).filters], ['2024-03-25', { page: { is: ['/docs', '/new'] } }]);
+  await click('Details', card('Pages'));
+  await shows(cellsOf(2), ['/new', '1', '0', '↑ 1', 'New', '1', '1m 0s']);
+});
+
+test('a year opens by month, and months are compared with the same months', async () => {
+  const periods = () => bodies().slice(0, 2).map(({ from, to, interval }) => [from, to, interval]);
+  await arrive('projects/news?compare=year&range=12-months');
+  await see('Comparing whole days');
+  assert.deepEqual(periods(), [['2024-03-01', '2025-02-28', 'month'], ['2023-03-01', '2024-02-29', 'month']]);
+  await arrive('projects/news?compare=year&from=2025-01-31&to=2025-03-30');
+  await see(/with Feb 2\s–\sMar 31, 2024/);
+  await choose('Interval', 'By month');
+  await see(/with Jan 31\s–\sMar 30, 2024/);
 });
 
 test('long paths keep their end, and a file waits for its columns and is named for them', async () => {

@@ -260,7 +260,8 @@ static int update_project(struct call *call, struct err *e)
                        "page_groups, timezone, exclude, enrich, cookieless_day, cookieless, name "
                        "or artifacts is missing");
     }
-    if (groups->given && page_groups_check(groups->text, e) != 0) {
+    if (groups->given && (page_groups_check(groups->text, e) != 0 ||
+                          filter_refuse_orphans(call, groups->text, e) != 0)) {
         return e->code;
     }
     if (exclude->given && save_exclusions(call, e) != 0) {

@@ -50,16 +50,40 @@ static bool has_port(struct slice host)
     return end > 0 && host.ptr[end - 1] == ':';
 }
 
-static bool is_page_group(struct slice groups, struct slice text)
+/* Whether `json` is that text, or has it among its values at any depth. */
+static bool has_text(struct slice json, struct slice text)
 {
-    struct json_iter patterns = json_iter_array(groups);
+    struct slice name, value;
+    bool found = false;
 
-    for (struct slice pattern; json_next_element(&patterns, &pattern);) {
-        if (json_string_raw(pattern, &pattern) && json_string_is(pattern, text)) {
-            return true;
+    if (json_type_of(json) == JSON_ARRAY) {
+        for (struct json_iter it = json_iter_array(json);
+             !found && json_next_element(&it, &value);) {
+            found = has_text(value, text);
         }
+    } else if (json_type_of(json) == JSON_OBJECT) {
+        for (struct json_iter it = json_iter_object(json);
+             !found && json_next_member(&it, &name, &value);) {
+            found = has_text(value, text);
+        }
+    } else {
+        found = json_string_raw(json, &value) && json_string_is(value, text);
     }
-    return false;
+    return found;
+}
+
+static bool excludes_path(struct slice rules, struct slice text)
+{
+    struct slice paths;
+
+    return json_member(rules, SLICE("paths"), &paths) && has_text(paths, text);
+}
+
+static struct slice stored_exclusions(const struct call *call)
+{
+    const struct project *project = call_project(call);
+
+    return slice_cstr(project != nullptr && project->exclude != nullptr ? project->exclude : "{}");
 }
 
 static int check_kind(const struct filter *f, enum comparison comparison, struct slice text,
@@ -79,7 +103,8 @@ static int check_kind(const struct filter *f, enum comparison comparison, struct
                        "write a host in lower case, without a scheme, a port or *, as in "
                        "\"localhost\" or {\"contains\":\".example.com\"}");
     }
-    if (f->kind == FILTER_EXCLUDED_PATH && !is_page_group(f->groups, text) &&
+    if (f->kind == FILTER_EXCLUDED_PATH && !has_text(f->groups, text) &&
+        !excludes_path(f->stored_rules, text) &&
         (starred || memmem(text.ptr, text.len, "://", 3) != NULL)) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "write a page group, or a path without a host or *, as in "
@@ -358,6 +383,7 @@ static int put_excluded_paths(struct call *call, struct buf *sql, struct slice t
     if (groups != NULL) {
         f.kind = FILTER_EXCLUDED_PATH;
         f.groups = *groups;
+        f.stored_rules = stored_exclusions(call);
     } else if (call_project(call)->page_groups != NULL) {
         f.others[1] = "excluded_as(toLowCardinality(text))"; /* once for each distinct page */
     }
@@ -393,6 +419,33 @@ int filter_read_exclusions(struct call *call, struct slice rules, const struct s
         }
     }
     return r;
+}
+
+int filter_refuse_orphans(struct call *call, struct slice groups, struct err *e)
+{
+    const struct project *project = call_project(call);
+    const struct input *exclude = call_input(call, "exclude");
+
+    if (project == nullptr || project->page_groups == nullptr) {
+        return 0;
+    }
+    struct json_iter patterns = json_iter_array(slice_cstr(project->page_groups));
+    struct slice rules = exclude->given ? exclude->text : stored_exclusions(call);
+
+    for (struct slice pattern; json_next_element(&patterns, &pattern);) {
+        if (call_unescape(call, pattern, &pattern, e) != 0) {
+            return e->code;
+        }
+        /* A pattern without a placeholder is a path too. */
+        bool is_path = strstr(pattern.ptr, "/*") == nullptr && strstr(pattern.ptr, "/:") == nullptr;
+        if (!is_path && excludes_path(rules, pattern) && !has_text(groups, pattern)) {
+            return err_set(e, ERR_CONFLICT,
+                           "an exclusion names the page group %s, and would exclude nothing "
+                           "without it; remove that exclusion first, or keep the group",
+                           pattern.ptr);
+        }
+    }
+    return 0;
 }
 
 static bool is_blank(struct call *call, struct slice json)

@@ -21,8 +21,9 @@ enum filter_kind { FILTER_TEXT, FILTER_HOST, FILTER_CHANNEL, FILTER_EXCLUDED_PAT
 
 struct filter {
     const char *subject;
-    const char *others[2]; /* optional: it is enough that one of these has the value */
-    struct slice groups;   /* for FILTER_EXCLUDED_PATH: the page groups, as a JSON array */
+    const char *others[2];     /* optional: it is enough that one of these has the value */
+    struct slice groups;       /* for FILTER_EXCLUDED_PATH: the page groups, as a JSON array */
+    struct slice stored_rules; /* likewise: the exclusions so far, whose paths can stay */
     enum filter_mode mode;
     enum filter_kind kind;
     bool negated; /* the result of FILTER_ONE */
@@ -50,6 +51,9 @@ extern const char *const exclusion_names[];
  * which may name a group that no longer exists. */
 int filter_read_exclusions(struct call *call, struct slice rules, const struct slice *groups,
                            struct buf conditions[EXCLUSION_COUNT], struct err *e) MUST_CHECK;
+/* Refuses new page `groups` that lack one which an exclusion names: the request's `exclude`, or else
+ * the project's. */
+int filter_refuse_orphans(struct call *call, struct slice groups, struct err *e) MUST_CHECK;
 /* Refuses a blank text or name in `rules`, which filter_read_exclusions has accepted, unless the
  * project's `stored` rules have one in the same place. So those can be edited around it. */
 int filter_refuse_blank(struct call *call, struct slice rules, struct slice stored,

@@ -1,6 +1,16 @@
 // What traffic, trends, funnels and retention share: the toolbar, the request and the notes around the result.
 import { anySignal, can, canSave, isShared } from './api.js';
-import { button, empty, failure, link, loading, named, notice, prose } from './components.js';
+import {
+  badge,
+  button,
+  empty,
+  failure,
+  link,
+  loading,
+  named,
+  notice,
+  prose,
+} from './components.js';
 import { div, h, replace } from './dom.js';
 import { askFilter, filterAddition, filterChips, filterFields, filtersIn } from './filters.js';
 import { count, parseTime } from './format.js';
@@ -10,7 +20,7 @@ import { period, periodPicker } from './period.js';
 import { redraw } from './redraw.js';
 import { report } from './reports.js';
 import { routeParams, setParams, withParams } from './route.js';
-import { saveReport } from './saved.js';
+import { hasUnsavedChanges, openSaved, saveReport } from './saved.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./dom.js').Content} Content */
@@ -165,7 +175,7 @@ function whenVisible(action, signal) {
  * @param {typeof report} [page.load] Replaces the single request.
  * @param {() => Promise<unknown>} [page.reloadChoices] On Refresh, loads again what the controls offer.
  * @param {Content} [page.status] Shown in the toolbar.
- * @param {(params: URLSearchParams, update: Update) => Element} [page.option] Shown before the period.
+ * @param {(params: URLSearchParams, update: Update) => Element[]} [page.options] Shown before the period.
  * @param {(params: URLSearchParams, update: Update) => Content} [page.controls]
  * @param {(result: Json, params: URLSearchParams, update: Update, request: Json) => Content} page.render
  */
@@ -176,6 +186,7 @@ export function analysis(signal, project, page) {
   /** `wantedAt` is when the first result for that request was made. @type {{ body: string, result?: Json, wantedAt: number } | undefined} */
   let latest;
   let timer = 0;
+  let isSavedChecked = isShared;
 
   /** @param {URLSearchParams} params */
   const requestOf = (params) => ({
@@ -189,9 +200,40 @@ export function analysis(signal, project, page) {
   async function startAfresh(current) {
     latest = undefined;
     forgetAll();
+    isSavedChecked = isShared;
     if (!page.reloadChoices) return;
     await page.reloadChoices();
     if (!current.aborted) drawControls();
+  }
+
+  const awaitsSaved = () => !isSavedChecked && routeParams().has('saved');
+
+  /** @param {AbortSignal} current */
+  async function checkSaved(current) {
+    await openSaved(project, page.operation, requestOf, current);
+    if (current.aborted) return;
+    isSavedChecked = true;
+    drawControls();
+  }
+
+  function discardChanges() {
+    isSavedChecked = false;
+    update({ version: '' });
+  }
+
+  /** Downloads take the name from `data-saved`. @param {URLSearchParams} params */
+  function savedHeading(params) {
+    const name = params.get('saved');
+    const isChanged = hasUnsavedChanges(params, requestOf);
+    return div(
+      'row',
+      h('h2', { 'data-saved': !isChanged && name }, name),
+      isChanged && [
+        badge('Unsaved changes', 'warn'),
+        button('Discard changes', discardChanges, 'switch'),
+      ],
+      button('Close saved report', () => update({ saved: '', version: '', limit: '' }), 'switch'),
+    );
   }
 
   /** @param {boolean} [fresh] Whether to discard all earlier results. @param {boolean} [quiet] Whether to hide that it loads. */
@@ -200,11 +242,12 @@ export function analysis(signal, project, page) {
     running.abort();
     running = new AbortController();
     const current = anySignal(signal, running.signal);
-    const params = routeParams();
     if (!quiet && !output.querySelector('.loading')) output.append(loading());
     try {
       if (fresh) await startAfresh(current);
+      if (awaitsSaved()) await checkSaved(current);
       if (current.aborted) return;
+      const params = routeParams();
       const request = { ...requestOf(params), ...page.unsaved?.(params) };
       const body = JSON.stringify(request);
       const same = latest?.body === body ? latest : undefined;
@@ -231,7 +274,7 @@ export function analysis(signal, project, page) {
       replace(
         output,
         failure(error, () => load(true)),
-        params.has('exact') && button('Allow estimates', () => update({ exact: '' })),
+        routeParams().has('exact') && button('Allow estimates', () => update({ exact: '' })),
       );
     }
   }
@@ -251,7 +294,7 @@ export function analysis(signal, project, page) {
         (filter) => update(filterAddition(params, filter)),
       );
     const picker = periodPicker(signal, project, page.operation, params, update);
-    if (page.option) picker.prepend(page.option(params, update));
+    if (page.options) picker.prepend(...page.options(params, update));
     picker.append(
       named(
         'refresh',
@@ -267,12 +310,7 @@ export function analysis(signal, project, page) {
       );
     redraw(
       controls,
-      params.has('saved') &&
-        div(
-          'row',
-          h('h2', {}, params.get('saved')),
-          button('Close saved report', () => update({ saved: '', limit: '' }), 'switch'),
-        ),
+      params.has('saved') && savedHeading(params),
       div(
         'toolbar',
         div(
@@ -294,7 +332,7 @@ export function analysis(signal, project, page) {
     load();
   }
 
-  drawControls();
+  if (!awaitsSaved()) drawControls(); // the stored settings would replace a change
   load();
   return [controls, output];
 }

@@ -89,6 +89,7 @@ export async function request(
     localStorage.removeItem(TOKEN_KEY);
     dispatchEvent(new Event('sessionend'));
   }
+  if (response.status === 401 && isShared && path !== SESSION) dispatchEvent(new Event('linkend'));
   const error = await response.json().catch(() => ({}));
   throw new Error(failureText(response.status, error.message, isShared), {
     cause: response.status,

@@ -37,7 +37,7 @@ function roundUp(value) {
   return (
     unit *
     ([1, 1.2, 1.6, 2, 3, 4, 6, 8].find(
-      (step) => step * unit >= value && (unit > 1 || step % 1 === 0),
+      (step) => step * unit >= value && (unit > 1 || (step % 1 === 0 && step !== 3)),
     ) ?? 10)
   );
 }

@@ -45,6 +45,12 @@ function cell(value) {
   return `"${FORMULA.test(value) || NUMERIC.test(value) ? "'" : ''}${text}"`;
 }
 
+/** The name of the open saved query, or of the saved report unless it was changed. */
+const openName = () =>
+  routeParams().has('version')
+    ? document.querySelector('[data-saved]:not([inert] *)')?.getAttribute('data-saved')
+    : routeParams().get('saved');
+
 /**
  * @param {string} name @param {string} label @param {string[]} title The parts of the file's name.
  * @param {() => Promise<unknown[][]>} load Gives the lines.
@@ -53,7 +59,7 @@ function cell(value) {
 function downloadButton(name, label, title, load, filters = shownFilters) {
   /** @param {HTMLElement} target */
   async function save(target) {
-    const saved = target.closest('article')?.dataset.report ?? routeParams().get('saved');
+    const saved = target.closest('article')?.dataset.report ?? openName();
     const parts = [saved, ...title, filtersInName(filters(target))];
     downloadCsv(parts.filter(Boolean).join(' - '), await load());
   }

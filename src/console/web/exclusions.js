@@ -1,6 +1,6 @@
 // The hosts, paths and persons that a project leaves out of its reports.
 import { api, projectPath } from './api.js';
-import { button, card, toastError } from './components.js';
+import { badge, button, card, toastError } from './components.js';
 import { div } from './dom.js';
 import { askFilter, chip, describe, filterObject, filtersFrom } from './filters.js';
 import { live, refreshAll } from './live.js';
@@ -13,18 +13,27 @@ const LABELS = new Map([
 ]);
 const REFRESH_MS = 60000;
 
+/** One rule for each value. @param {import('./api.js').Json} settings A project's. */
+function rulesOf({ exclude }) {
+  const { persons = {}, ...others } = exclude ?? {};
+  return [...filtersFrom('filter', others), ...filtersFrom('person', persons)].flatMap((rule) =>
+    rule.values.map((value) => ({ ...rule, values: [value] })),
+  );
+}
+
+/** Whether a rule names a page group that does not exist. @param {Filter} rule @param {import('./api.js').Json} settings */
+const isOrphan = ({ scope, name, operator, values: [value] }, { page_groups: groups }) =>
+  scope === 'filter' &&
+  name === 'paths' &&
+  operator.startsWith('is') &&
+  /\/[*:]/.test(value) &&
+  !groups?.includes(value);
+
 /** @param {AbortSignal} signal @param {string} project */
 export function exclusionsCard(signal, project) {
-  /** One rule for each value. */
-  async function load() {
-    const { persons = {}, ...others } = (await api(projectPath(project), { signal })).exclude ?? {};
-    return [...filtersFrom('filter', others), ...filtersFrom('person', persons)].flatMap((rule) =>
-      rule.values.map((value) => ({ ...rule, values: [value] })),
-    );
-  }
   /** Reads the rules again, so that it keeps changes made elsewhere. @param {(rules: Filter[]) => Filter[]} edit */
   async function save(edit) {
-    const rules = edit(await load());
+    const rules = edit(rulesOf(await api(projectPath(project), { signal })));
     const [others, persons] = ['filter', 'person'].map((scope) =>
       filterObject(rules.filter((rule) => rule.scope === scope)),
     );
@@ -51,12 +60,15 @@ export function exclusionsCard(signal, project) {
   const list = live(
     signal,
     async () => {
-      const texts = new Set((await load()).map((rule) => describe(rule, LABELS)));
+      const settings = await api(projectPath(project), { signal });
+      const rules = new Map(rulesOf(settings).map((rule) => [describe(rule, LABELS), rule]));
+      const orphans = [...rules.values()].filter((rule) => isOrphan(rule, settings));
       return div(
         'padded row',
-        texts.size
-          ? [...texts].map((text) => chip(text, () => remove(text)))
+        rules.size
+          ? [...rules.keys()].map((text) => chip(text, () => remove(text)))
           : div('muted', 'Nothing is excluded.'),
+        orphans.map(({ values }) => badge(`No page group is named ${values[0]}`, 'warn')),
       );
     },
     REFRESH_MS,

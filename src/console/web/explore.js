@@ -2,7 +2,7 @@
 import { analysis, hintNote, noEventsYet } from './analysis.js';
 import { isShared } from './api.js';
 import { SERIES_MAX, groupBy } from './chart.js';
-import { button, field, named, select } from './components.js';
+import { button, field, named, notice, select } from './components.js';
 import { ask } from './dialog.js';
 import { div } from './dom.js';
 import { nameSelect } from './fields.js';
@@ -71,12 +71,12 @@ export const ORIGIN_LABELS = new Map([
   ['$first_channel', 'Channel of the first visit'],
   ['$first_referrer', 'Referrer of the first visit'],
   ['$first_campaign', 'Campaign of the first visit'],
-  ['$first_source', 'Source of the first visit'],
+  ['$first_source', 'Source (utm_source) of the first visit'],
   ['$first_medium', 'Medium of the first visit'],
   ['$session_channel', 'Channel of the session'],
   ['$session_referrer', 'Referrer of the session'],
   ['$session_campaign', 'Campaign of the session'],
-  ['$session_source', 'Source of the session'],
+  ['$session_source', 'Source (utm_source) of the session'],
   ['$session_medium', 'Medium of the session'],
 ]);
 
@@ -278,6 +278,7 @@ export const groups = (rows) => groupBy(rows, ({ value }) => value);
 /** @param {string} measure @param {string} noun What the report counts. */
 export function measureName(measure, noun) {
   if (measure === 'p75') return '75th percentile';
+  if (measure === 'numbers') return 'values';
   return measure === 'persons' ? `${noun}s` : measure;
 }
 
@@ -295,6 +296,13 @@ export const omitted = (
     update &&
       limit < VALUES_MAX &&
       button('Show more', () => update({ limit: String(VALUES_MAX) }), 'link'),
+  );
+
+/** @param {Json} result */
+export const withoutAccount = ({ events_without_account: events }) =>
+  events > 0 &&
+  notice(
+    `${count(events, 'matching event')} had no account. An account whose events lack its key is not counted for them.`,
   );
 
 /** A dialog's title, with the breakdown's value. @param {string} title @param {string | null} value @param {URLSearchParams} params */
@@ -334,6 +342,7 @@ export const withCatalog =
       render: (result, params, update, request) =>
         [
           hintNote(result, doubtsNames(result) ? unknownEvents(catalog, params) : []),
+          withoutAccount(result),
           view.render(result, params, update, request),
           omitted(result, request, update),
         ].flat(),

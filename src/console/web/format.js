@@ -44,6 +44,20 @@ export function seconds(value) {
   return `${Math.floor(total / 86400)}d ${Math.floor(total / 3600) % 24}h`;
 }
 
+/** The units of `span`, the largest first. @type {[name: string, seconds: number][]} */
+export const SPAN_UNITS = [
+  ['day', 86400],
+  ['hour', 3600],
+  ['minute', 60],
+  ['second', 1],
+];
+
+/** A time in the largest unit that divides it. @param {number} total In seconds. */
+export function span(total) {
+  const [name, size] = SPAN_UNITS.find(([, each]) => total % each === 0) ?? ['second', 1];
+  return count(total / size, name);
+}
+
 /** Control characters stay encoded. @param {string} path */
 export function decodedPath(path) {
   try {
@@ -83,8 +97,11 @@ export const asText = (value) => (typeof value === 'string' ? value : JSON.strin
 /** @param {unknown} error */
 export const errorText = (error) => (error instanceof Error ? error.message : String(error));
 
-/** The number that `percent` shows. @param {number} part @param {number} whole */
-export const percentOf = (part, whole) => (whole ? Number(((100 * part) / whole).toFixed(1)) : 0);
+/** The number that `percent` shows. Under 1, it has two significant digits. @param {number} part @param {number} whole */
+export function percentOf(part, whole) {
+  const exact = whole ? (100 * part) / whole : 0;
+  return Number(Math.abs(exact) < 1 ? exact.toPrecision(2) : exact.toFixed(1));
+}
 
 /** @param {number} part @param {number} whole */
 export const percent = (part, whole) => `${percentOf(part, whole)}%`;

@@ -7,12 +7,13 @@ import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 import { ORIGIN_LABELS, TIME_UNITS, groupName, groups, nounOf, titleFor } from './explore.js';
 import { describe, filtersIn } from './filters.js';
-import { capitalize, count, number, percent, percentOf, seconds } from './format.js';
+import { capitalize, count, number, percent, percentOf, seconds, span } from './format.js';
 import { addDays, datesOf, monthStart } from './period.js';
-import { compareRates, intervalText, rateOf } from './rates.js';
+import { compareFunnels, intervalText, rateOf } from './rates.js';
 import { personList, personsButton } from './report_persons.js';
 
 /** @typedef {import('./api.js').Json} Json */
+/** @typedef {'dropped' | 'open' | 'late'} Outcome */
 /** @typedef {[value: string | null, steps: Json[]]} Funnel */
 /** @typedef {{ catalog: import('./explore.js').Catalog, params: URLSearchParams, request: Json, share: number }} Context */
 
@@ -21,13 +22,25 @@ const LIST_TITLES = {
   reached: 'Reached',
   dropped: 'Dropped off before',
   open: 'Still open before',
+  late: 'Late for',
 };
+/** What became of those who reached only the step before. @type {[Outcome, words: string][]} */
+const OUTCOMES = [
+  ['dropped', 'dropped off'],
+  ['open', 'still open'],
+  ['late', 'late'],
+];
+
+/** @param {Json[]} steps @param {Outcome} outcome @returns {number} */
+const sumOf = (steps, outcome) => steps.reduce((sum, row) => sum + row[outcome], 0);
 
 /** A funnel's figures from its first step to its last. @param {Json[]} steps */
 const endsOf = (steps) => ({
   entered: steps[0].persons,
   converted: steps[steps.length - 1].persons,
-  open: steps.reduce((sum, { open }) => sum + open, 0),
+  dropped: sumOf(steps, 'dropped'),
+  open: sumOf(steps, 'open'),
+  late: sumOf(steps, 'late'),
 });
 
 /** @param {URLSearchParams} params @param {number} entered @returns {import('./csv.js').CsvColumn[]} */
@@ -36,9 +49,10 @@ const stepColumns = (params, entered) => [
   ['Event', ({ event }) => event],
   [`${capitalize(nounOf(params))}s`, ({ persons }) => persons],
   ['Conversion (%)', ({ persons }) => percentOf(persons, entered)],
-  ['Dropped off', ({ dropped, open }) => dropped - open], // the API's `dropped` includes the open
+  ['Dropped off', ({ dropped }) => dropped],
   ['Still open', ({ open }) => open],
   ['Median time (s)', (step) => step.median_seconds],
+  ['Late', ({ late }) => late],
 ];
 
 /** @param {Context} context @param {string} name */
@@ -51,15 +65,15 @@ const fileOf = ({ params, request }, name) => ({
 /** @param {Context} context @param {string} text @param {number} persons @param {Json} row @param {keyof typeof LIST_TITLES} who */
 function stepButton({ catalog, params, request }, text, persons, { value, step, event }, who) {
   const title = titleFor(`${LIST_TITLES[who]} step ${step}: ${event}`, value, params);
-  const selection = { value, step, dropped: who === 'dropped', open: who === 'open' };
-  return personsButton(request, text, persons, () =>
+  const selection = { value, step, ...(who !== 'reached' && { [who]: true }) };
+  return personsButton(text, persons, () =>
     showDetails(title, personList(catalog, 'funnel', { ...request, ...selection }, title)),
   );
 }
 
 /** Those who took the step before, but not this one. @param {Context} context @param {Json} row @param {number} before */
 function losses(context, row, before) {
-  /** @param {number} persons @param {string} words @param {'dropped' | 'open'} who */
+  /** @param {number} persons @param {string} words @param {Outcome} who */
   const part = (persons, words, who) =>
     stepButton(
       context,
@@ -70,8 +84,9 @@ function losses(context, row, before) {
     );
   return div(
     'muted',
-    part(row.dropped - row.open, 'dropped off', 'dropped'),
-    row.open > 0 && [' · ', part(row.open, 'still open', 'open')],
+    OUTCOMES.flatMap(([who, words], at) =>
+      at === 0 || row[who] > 0 ? [at > 0 && ' · ', part(row[who], words, who)] : [],
+    ),
     row.median_seconds !== null && ` · median time ${seconds(row.median_seconds)}`,
   );
 }
@@ -133,25 +148,16 @@ function stepsCard(context, [value, steps]) {
   );
 }
 
-/** Compares each value with `control`, or else with the largest. @param {Context} context @param {Funnel[]} funnels */
+/** @param {Context} context @param {Funnel[]} funnels */
 function comparisonCard({ params, share }, funnels) {
-  // Those without a value took no part in a test.
-  const valued = funnels.filter(([value]) => value !== '');
-  const rates = (valued.length > 1 ? valued : funnels).map(([value, steps]) => {
-    const { converted, entered, open } = endsOf(steps);
-    return {
-      value,
-      open,
-      name: `“${groupName(value, '', params)}”`,
-      ...rateOf(converted, entered, share),
-    };
-  });
-  const baseline = rates.find(({ value }) => value === 'control') ?? rates[0];
-  const others = rates.filter((rate) => rate !== baseline);
-  const verdicts = new Map(groupBy(others, (rate) => compareRates(rate, baseline, others.length)));
-  /** @param {ReturnType<typeof compareRates>} verdict @param {(names: string, one: boolean) => string} say */
+  /** @param {string | null} value */
+  const nameOf = (value) => `“${groupName(value, '', params)}”`;
+  const compared = compareFunnels(funnels, share);
+  const baseline = nameOf(compared.baseline);
+  const verdicts = new Map(groupBy(compared.others, ({ verdict }) => verdict));
+  /** @param {import('./rates.js').Verdict} verdict @param {(names: string, one: boolean) => string} say */
   function sentence(verdict, say) {
-    const names = verdicts.get(verdict)?.map(({ name }) => name);
+    const names = verdicts.get(verdict)?.map(({ value }) => nameOf(value));
     return names && h('p', {}, say(LIST.format(names), names.length === 1));
   }
   /** @param {'better' | 'worse'} way */
@@ -159,7 +165,7 @@ function comparisonCard({ params, share }, funnels) {
     sentence(
       way,
       (names, one) =>
-        `${names} ${one ? 'converts' : 'convert'} ${way} than ${baseline.name}. That is unlikely to be chance.`,
+        `${names} ${one ? 'converts' : 'convert'} ${way} than ${baseline}. That is unlikely to be chance.`,
     );
   return card(
     { title: 'Do the rates differ?' },
@@ -169,10 +175,15 @@ function comparisonCard({ params, share }, funnels) {
       difference('worse'),
       sentence(
         'unclear',
-        (names) => `No clear difference from ${baseline.name}: ${names}. It may be chance.`,
+        (names) => `No clear difference from ${baseline}: ${names}. It may be chance.`,
       ),
-      sentence('few', (names) => `Too little data to compare with ${baseline.name}: ${names}.`),
-      rates.some(({ open }) => open) &&
+      sentence('few', (names) => `Too little data to compare with ${baseline}: ${names}.`),
+      sentence(
+        'moved',
+        (names) =>
+          `No verdict against ${baseline}: ${names}. Some ${nounOf(params)}s started with more than one value, which could explain the difference. Choose a period in which each kept one value.`,
+      ),
+      funnels.some(([, steps]) => sumOf(steps, 'open')) &&
         div('muted', 'Some windows are still open, so this can change.'),
     ),
   );
@@ -186,13 +197,13 @@ function startsBetween(first, last, unit) {
   return starts;
 }
 
-/** Each step has its own list of the open. @param {Context} context @param {Json[]} steps */
-function openButtons(context, steps) {
-  const waiting = steps.filter(({ open }) => open > 0);
+/** Each step has its own list. @param {Context} context @param {Json[]} steps @param {Outcome} who */
+function outcomeButtons(context, steps, who) {
+  const rows = steps.filter((row) => row[who] > 0);
   /** @param {Json} row */
-  const text = ({ open, step }) => number(open) + (steps.length > 2 ? ` before step ${step}` : '');
-  return waiting.length > 0
-    ? waiting.map((row) => div('', stepButton(context, text(row), row.open, row, 'open')))
+  const text = (row) => number(row[who]) + (steps.length > 2 ? ` at step ${row.step}` : '');
+  return rows.length > 0
+    ? rows.map((row) => div('', stepButton(context, text(row), row[who], row, who)))
     : '0';
 }
 
@@ -222,6 +233,8 @@ function timeCard(context, funnels, unit) {
     [people, ({ entered }) => entered],
     ['Converted', ({ converted }) => converted],
     ['Still open', ({ open }) => open],
+    ['Dropped off', ({ dropped }) => dropped],
+    ['Late', ({ late }) => late],
     ...partialColumn(unit),
   ];
   const points = starts.map((start, at) => ({ start, partial_days: charted[at]?.partial_days }));
@@ -232,7 +245,9 @@ function timeCard(context, funnels, unit) {
     ['95% interval', certainty, 'number'],
     [people, ({ entered, steps }) => reached(entered, steps[0]), 'number'],
     ['Converted', ({ converted, steps }) => reached(converted, steps.at(-1)), 'number'],
-    ['Still open', ({ steps }) => openButtons(context, steps), 'number'],
+    ['Still open', ({ steps }) => outcomeButtons(context, steps, 'open'), 'number'],
+    ['Dropped off', ({ steps }) => outcomeButtons(context, steps, 'dropped'), 'number'],
+    ['Late', ({ steps }) => outcomeButtons(context, steps, 'late'), 'number'],
   ];
   return card(
     {
@@ -247,13 +262,21 @@ function timeCard(context, funnels, unit) {
   );
 }
 
+/** @param {Context} context @param {Json} result */
+const lateNote = ({ params }, { steps, window_seconds: window }) =>
+  sumOf(steps, 'late') > 0 &&
+  div(
+    'muted',
+    `Some ${nounOf(params)}s are late: they took a step after the window of ${span(window)}. A longer window would count them.`,
+  );
+
 /** A profile value and the first visit do not depend on a step. @param {Context} context */
 function breakdownCaption({ catalog, request: { breakdown, steps } }) {
   if (!breakdown || breakdown.startsWith('$first_')) return null;
   const label = ORIGIN_LABELS.get(breakdown) ?? catalog.labels.get(breakdown) ?? breakdown;
   return div(
     'muted',
-    `Broken down by “${label}” as it was in step 1, ${steps[0]}. Later steps count with any value.`,
+    `Broken down by “${label}” as it was in step 1, ${steps[0]}. Later steps count with any value. Whoever started with several values counts under each.`,
   );
 }
 
@@ -263,10 +286,11 @@ export function funnelCards(catalog, result, params, request) {
   const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
   const unit = TIME_UNITS.get(request.breakdown);
   if (funnels.length === 0) return div('card', nothingFound());
-  if (unit) return timeCard(context, funnels, unit);
+  const late = lateNote(context, result);
+  if (unit) return div('stack', late, timeCard(context, funnels, unit));
   const cards = funnels.map((funnel) => stepsCard(context, funnel));
   const caption = breakdownCaption(context);
   return funnels.length > 1
-    ? div('stack', caption, comparisonCard(context, funnels), div('halves', cards))
-    : div('stack', caption, cards);
+    ? div('stack', late, caption, comparisonCard(context, funnels), div('halves', cards))
+    : div('stack', late, caption, cards);
 }

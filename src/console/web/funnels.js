@@ -1,5 +1,6 @@
 // The funnel report and the editor of its steps.
-import { button, named } from './components.js';
+import { button, choiceField, named, textField } from './components.js';
+import { ask } from './dialog.js';
 import { div, h } from './dom.js';
 import {
   TIME_UNITS,
@@ -18,23 +19,17 @@ import {
   filterObject,
   filtersIn,
 } from './filters.js';
-import { capitalize, isFromSdk, seconds } from './format.js';
+import { SPAN_UNITS, capitalize, isFromSdk, span } from './format.js';
 import { funnelCards } from './funnel_results.js';
 
 /** @typedef {import('./explore.js').Catalog} Catalog */
 /** @typedef {import('./analysis.js').Update} Update */
 
 const STEPS_MAX = 10;
-const WINDOWS = {
-  3600: '1 hour',
-  86400: '1 day',
-  604800: '7 days',
-  1209600: '14 days',
-  2592000: '30 days',
-  5184000: '60 days',
-  7776000: '90 days',
-};
-const DEFAULT_WINDOW = '1209600';
+const DAY_SECONDS = 86400;
+const WINDOW_DAYS_MAX = 366;
+const WINDOWS = [3600, ...[1, 7, 14, 30, 60, 90].map((days) => days * DAY_SECONDS)];
+export const DEFAULT_WINDOW = 14 * DAY_SECONDS;
 
 /** The steps in the URL, or the commonest event followed by the commonest custom one. @param {Catalog} catalog @param {URLSearchParams} params */
 function stepsOf({ names: [first, ...others] }, params) {
@@ -95,6 +90,40 @@ function stepEditor({ signal, project, names, labels, suggest }, params, update,
   );
 }
 
+/** @param {Update} update */
+function askWindow(update) {
+  /** @param {FormData} data */
+  async function action(data) {
+    const total = Math.round(Number(data.get('length')) * Number(data.get('unit')));
+    if (!(total >= 1 && total <= WINDOW_DAYS_MAX * DAY_SECONDS))
+      throw new Error(`The window must be from 1 second to ${WINDOW_DAYS_MAX} days.`);
+    update({ window: String(total) });
+  }
+  const units = Object.fromEntries(SPAN_UNITS.map(([name, size]) => [size, `${name}s`]));
+  ask(
+    { title: 'Other window', confirm: 'Apply', action },
+    div(
+      'pair',
+      textField('Length', 'length', { type: 'number', step: 'any', required: true }),
+      choiceField('Unit', 'unit', units, String(DAY_SECONDS)),
+    ),
+  );
+}
+
+/** @param {URLSearchParams} params @param {Update} update */
+function windowChoice(params, update) {
+  const within = params.get('window') ?? String(DEFAULT_WINDOW);
+  /** @type {[string, string][]} */
+  const options = [...new Set([...WINDOWS, Number(within)])]
+    .sort((a, b) => a - b)
+    .map((total) => [String(total), span(total)]);
+  return choice('Within', [...options, ['other', 'Other…']], within, (window, control) => {
+    if (window !== 'other') return update({ window });
+    control.value = within;
+    return askWindow(update);
+  });
+}
+
 export const funnelsTab = withCatalog((catalog) => ({
   operation: 'funnel',
   filterNote: 'A property is that of the first step. Each step also has its own filters.',
@@ -109,7 +138,6 @@ export const funnelsTab = withCatalog((catalog) => ({
   },
   controls(params, update) {
     const steps = stepsOf(catalog, params);
-    const within = params.get('window') ?? DEFAULT_WINDOW;
     const next =
       catalog.names.find((name) => !steps.includes(name) && !isFromSdk(name)) ?? catalog.names[0];
     return div(
@@ -123,12 +151,7 @@ export const funnelsTab = withCatalog((catalog) => ({
             button('Add step', () => update({ step: [...steps, next] })),
           ),
       ),
-      choice(
-        'Within',
-        Object.entries({ [within]: seconds(Number(within)), ...WINDOWS }),
-        within,
-        (window) => update({ window }),
-      ),
+      windowChoice(params, update),
       breakdownChoice(
         catalog,
         params,

@@ -243,6 +243,7 @@ addEventListener('hashchange', route);
 addEventListener('sessionend', () =>
   showSignIn('Your session has ended. Sign in again to continue.'),
 );
+addEventListener('linkend', route);
 // Other pages keep their dialogs, which can hold a half-filled form or a secret that is shown once.
 addEventListener('erasure', () => (canShowPerson() ? route() : refreshAll()));
 // Another tab signed in or out.

@@ -20,6 +20,7 @@ const RANGES = [
   ['last-week', 'Last week'],
   ['month', 'This month'],
   ['last-month', 'Last month'],
+  ['12-months', 'Last 12 months'],
   ['all', 'All time'],
 ];
 /** The API's names for the ranges that the server resolves. */
@@ -30,8 +31,8 @@ const API_RANGES = new Map([
   ['last-month', 'last_month'],
 ]);
 const NO_PERIOD = { range: '', days: '', from: '', to: '' };
-/** The most intervals that the server takes, for the reports whose page has a choice of them. @type {Record<string, number>} */
-const INTERVALS_MAX = { trend: 1000, retention: 100 };
+/** The most intervals that the server takes. @type {Record<string, number>} */
+const INTERVALS_MAX = { traffic: 1000, trend: 1000, retention: 100 };
 /** As the server counts them for that limit. @type {Record<string, number>} */
 const INTERVAL_HOURS = { hour: 1, day: 24, week: 168, month: 730 };
 
@@ -60,6 +61,10 @@ export function period(params) {
   const timezone = params.get('timezone') ?? defaultZone;
   const [name, from] = [params.get('range') ?? '', params.get('from')];
   if (API_RANGES.has(name)) return { range: API_RANGES.get(name), timezone };
+  if (name === '12-months') {
+    const end = monthStart(todayIn(timezone));
+    return { from: monthStart(end, -12), to: addDays(end, -1), timezone };
+  }
   const to = ['all', 'since'].includes(name) ? todayIn(timezone) : params.get('to');
   if (from && to) return { from, to, timezone };
   return { days: Number(params.get('days') ?? 30), to: to ?? undefined, timezone };
@@ -74,6 +79,10 @@ export const addDays = (day, days) => dayAt(Date.parse(day) + days * DAY_MS);
 /** The first day of a month, counted from that of `day`. @param {string} day @param {number} [months] */
 export const monthStart = (day, months = 0) =>
   dayAt(Date.UTC(Number(day.slice(0, 4)), Number(day.slice(5, 7)) - 1 + months));
+
+/** @param {string} first @param {string} last */
+export const isWholeMonths = (first, last) =>
+  first.endsWith('-01') && addDays(last, 1).endsWith('-01');
 
 /** The first and last day of the period in the URL, by the browser's clock. @param {URLSearchParams} params */
 export function daysOf(params) {
@@ -104,7 +113,7 @@ export const compareOf = (params) =>
 function stepped(params, direction) {
   const { first, last, today } = daysOf(params);
   const { range, from } = period(params);
-  const inMonths = from && first.endsWith('-01') && addDays(last, 1).endsWith('-01');
+  const inMonths = from && isWholeMonths(first, last);
   if (inMonths || range?.endsWith('month')) {
     const months = Math.round(
       (Date.parse(monthStart(last, 1)) - Date.parse(first)) / DAY_MS / 30.44,
@@ -174,16 +183,18 @@ function lengthOf(params) {
     : (days ?? { yesterday: 1, last_week: 7 }[String(range)] ?? 31);
 }
 
+/** The intervals of which the period has no more than the server takes. @param {URLSearchParams} params @param {string} operation */
+export const usableIntervals = (params, operation) =>
+  Object.keys(INTERVAL_HOURS).filter(
+    (interval) => 24 * lengthOf(params) <= INTERVALS_MAX[operation] * INTERVAL_HOURS[interval],
+  );
+
 /**
- * The chosen interval stays with another period, unless that would have too many, or the page could not change it.
+ * The chosen interval stays with another period, unless that would have too many.
  * @param {URLSearchParams} params With the new period. @param {string} operation
  */
-function keptInterval(params, operation) {
-  const interval = params.get('interval') ?? '';
-  return 24 * lengthOf(params) <= INTERVALS_MAX[operation] * INTERVAL_HOURS[interval]
-    ? interval
-    : '';
-}
+const keptInterval = (params, operation) =>
+  usableIntervals(params, operation).find((name) => name === params.get('interval')) ?? '';
 
 /**
  * A copy of `params` with the period of `source`.
@@ -204,14 +215,15 @@ export function withPeriodOf(operation, source, params) {
 }
 
 /**
- * The chosen interval, or the shortest that gives at most `most` of them.
+ * The chosen interval, or the shortest that gives at most `most` of them. A year is shown by month.
  * @param {URLSearchParams} params @param {number} [most]
  */
 export function intervalOf(params, most = 100) {
   const length = lengthOf(params);
+  const weekly = length <= 7 * most && length < 365;
   return (
     params.get('interval') ??
-    (24 * length <= most ? 'hour' : length <= most ? 'day' : length <= 7 * most ? 'week' : 'month')
+    (24 * length <= most ? 'hour' : length <= most ? 'day' : weekly ? 'week' : 'month')
   );
 }
 

@@ -13,14 +13,14 @@ import { freshReport } from './reports.js';
 const SHOWN_MAX = 100;
 const CSV_MAX = 10000;
 
-/** @param {Json} result */
-function summary({ persons, persons_total: total, sample_share: share }) {
+/** @param {Json} result @param {string} noun */
+function summary({ persons, persons_total: total, sample_share: share }, noun) {
   const limit = total * share > CSV_MAX ? `the first ${number(CSV_MAX)}` : 'all';
   if (share < 1) {
     return `A sample: ${number(persons.length)} of about ${count(total, 'person')}. The CSV has ${limit} of the sampled persons. For everyone, choose “Count exactly” in the report.`;
   }
-  if (persons.length === total) return count(total, 'person');
-  return `The first ${number(persons.length)} of ${count(total, 'person')}. The CSV has ${limit}.`;
+  if (persons.length === total) return count(total, noun);
+  return `The first ${number(persons.length)} of ${count(total, noun)}. The CSV has ${limit}.`;
 }
 
 /**
@@ -43,22 +43,30 @@ export function personList({ signal, project }, kind, request, title) {
   const personLink = ({ name, distinct_id: id }) =>
     Object.assign(link(name || id, personRoute(project, id)), { target: '_blank' });
   /** @type {import('./components.js').Column[]} */
-  const columns = [
-    ['Person', personLink],
-    ['Email', (row) => row.email],
-  ];
+  const columns = request.count_by
+    ? [['Account', (row) => row.distinct_id]]
+    : [
+        ['Person', personLink],
+        ['Email', (row) => row.email],
+      ];
+  const noun = request.count_by ? 'account' : 'person';
+  async function fileRows() {
+    /** @type {Json[]} */
+    const rows = (await load(CSV_MAX)).persons;
+    return request.count_by ? rows.map((row) => ({ account: row.distinct_id })) : rows;
+  }
   async function show() {
     replace(region, loading());
     try {
       const result = await load(SHOWN_MAX);
       const found = result.persons.length > 0;
-      const file = `${kind} persons${result.sample_share < 1 ? ' sample' : ''}`;
+      const file = `${kind} ${noun}s${result.sample_share < 1 ? ' sample' : ''}`;
       replace(
         region,
         div(
           'toolbar',
-          div('muted', summary(result)),
-          found && csvButton(file, async () => (await load(CSV_MAX)).persons, { about: title }),
+          div('muted', summary(result, noun)),
+          found && csvButton(file, fileRows, { about: title }),
         ),
         found && table(columns, result.persons),
       );
@@ -70,12 +78,9 @@ export function personList({ signal, project }, kind, request, title) {
   return region;
 }
 
-/** @param {Json} request */
-export const listsPersons = (request) => !isShared && !request.count_by;
-
 /**
- * A number that opens its persons. It stays text if there are none, for accounts, and for viewers.
- * @param {Json} request @param {string} text @param {number} persons @param {() => unknown} open
+ * A number that opens its persons or accounts. It stays text if there are none, and for viewers.
+ * @param {string} text @param {number} persons @param {() => unknown} open
  */
-export const personsButton = (request, text, persons, open) =>
-  persons > 0 && listsPersons(request) ? button(text, open, 'link persons') : text;
+export const personsButton = (text, persons, open) =>
+  persons > 0 && !isShared ? button(text, open, 'link persons') : text;

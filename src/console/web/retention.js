@@ -64,9 +64,7 @@ function cohortTable(catalog, [value, cohorts], params, request) {
               : `heat-${Math.min(5, Math.ceil((4 * returned[at]) / persons / best))}`,
           title: `${count(returned[at], noun)}${at === ended ? ' so far' : ''}`,
         },
-        personsButton(request, percent(returned[at], persons), returned[at], () =>
-          showPersons(start, at),
-        ),
+        personsButton(percent(returned[at], persons), returned[at], () => showPersons(start, at)),
       ),
     'heat',
   ];
@@ -107,8 +105,7 @@ function cohortTable(catalog, [value, cohorts], params, request) {
         ['Cohort', (row) => intervalCell(row, interval)],
         [
           `${capitalize(noun)}s`,
-          ({ start, persons }) =>
-            personsButton(request, number(persons), persons, () => showPersons(start)),
+          ({ start, persons }) => personsButton(number(persons), persons, () => showPersons(start)),
           'number',
         ],
         ...later.map(column),

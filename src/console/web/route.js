@@ -20,6 +20,12 @@ export function withParams(path, params) {
   return query ? `${path}?${query}` : path;
 }
 
+/** Corrects the address, without a history entry and without loading the view again. @param {URLSearchParams} params */
+export function replaceParams(params) {
+  history.replaceState(null, '', withParams(routePath(), params));
+  dispatchEvent(new Event('paramschange'));
+}
+
 /**
  * Adds a history entry without loading the view again. An empty value removes its parameter.
  * @param {Record<string, string | string[]>} changes

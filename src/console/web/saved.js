@@ -6,7 +6,7 @@ import { div, h } from './dom.js';
 import { filterChange, filtersFrom } from './filters.js';
 import { live } from './live.js';
 import { periodLabel, periodParams, serverZone } from './period.js';
-import { routeParams, setParams, withParams } from './route.js';
+import { replaceParams, routeParams, setParams, withParams } from './route.js';
 import { OF_PROPERTY } from './units.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -154,6 +154,46 @@ async function findSaved(project, kind, name) {
   return reports.find((each) => each.name === name && each.kind === kind && each.request);
 }
 
+/** A short fingerprint (FNV-1a). @param {unknown} value */
+function digest(value) {
+  let hash = 0x811c9dc5;
+  for (const byte of new TextEncoder().encode(JSON.stringify(value)))
+    hash = Math.imul(hash ^ byte, 0x01000193);
+  return (hash >>> 0).toString(36);
+}
+
+/** @param {Json} [saved] */
+const storedDigest = (saved) => digest([saved?.request, saved?.measure]);
+
+/**
+ * The parameter `version`: which stored report a page began with, and its settings at that time.
+ * @param {Json | undefined} saved @param {URLSearchParams} params @param {RequestOf} requestOf
+ */
+const versionOf = (saved, params, requestOf) =>
+  `${storedDigest(saved)}.${digest(fieldsOf(params, requestOf))}`;
+
+/** @param {URLSearchParams} params @param {RequestOf} requestOf */
+export const hasUnsavedChanges = (params, requestOf) =>
+  params.get('version')?.endsWith(`.${digest(fieldsOf(params, requestOf))}`) === false;
+
+/**
+ * Makes an address with `saved` show that report as it is stored now, unless it has unsaved changes.
+ * @param {string} project @param {string} kind @param {RequestOf} requestOf @param {AbortSignal} signal
+ */
+export async function openSaved(project, kind, requestOf, signal) {
+  const saved = await findSaved(project, kind, routeParams().get('saved'));
+  let params = routeParams();
+  if (signal.aborted || hasUnsavedChanges(params, requestOf)) return;
+  if (!saved) {
+    toast(`There is no saved report “${params.get('saved')}” of this kind any more.`);
+    for (const name of ['saved', 'version']) params.delete(name);
+  } else if (!params.get('version')?.startsWith(`${storedDigest(saved)}.`)) {
+    params = reopen(saved).params;
+    params.set('version', versionOf(saved, params, requestOf));
+  }
+  replaceParams(params);
+}
+
 /**
  * The page then is the report that was saved, so that a further save cannot replace the one that it began with.
  * @param {string} project @param {string} kind @param {RequestOf} requestOf @param {import('./analysis.js').Update} update
@@ -175,9 +215,17 @@ export async function saveReport(project, kind, requestOf, update) {
   if (grows && request.interval !== 'month')
     request.interval = kind === 'retention' ? 'month' : 'week';
   const { fields, replaces } = nameFields(params.get('saved'), saved?.name);
+  let known = params.get('version')?.split('.')[0];
   /** @param {FormData} data */
   async function action(data) {
     const name = String(data.get('name'));
+    const stored = name === saved?.name ? await findSaved(project, kind, name) : undefined;
+    if (stored && storedDigest(stored) !== known) {
+      known = storedDigest(stored);
+      throw new Error(
+        `Not saved: “${name}” was changed elsewhere after you opened it. Save again to replace that version, or change the name to keep both.`,
+      );
+    }
     await post(reportsPath(project), {
       name,
       kind,
@@ -185,7 +233,9 @@ export async function saveReport(project, kind, requestOf, update) {
       measure,
       replace: replaces(data),
     });
-    update({ saved: name, ...(grows && { interval: request.interval }) });
+    if (grows) params.set('interval', request.interval);
+    const version = versionOf(await findSaved(project, kind, name), params, requestOf);
+    update({ saved: name, version, ...(grows && { interval: request.interval }) });
     toast('Report saved. It is on the Saved tab.');
   }
   ask(

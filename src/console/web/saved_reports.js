@@ -12,10 +12,11 @@ import { SERIES_MAX } from './chart.js';
 import { button, empty, failure, link } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
-import { emptyCatalog, omitted } from './explore.js';
+import { emptyCatalog, omitted, withoutAccount } from './explore.js';
 import { describe, filtersIn } from './filters.js';
-import { capitalize } from './format.js';
+import { capitalize, span } from './format.js';
 import { funnelCards } from './funnel_results.js';
+import { DEFAULT_WINDOW } from './funnels.js';
 import { periodLabel } from './period.js';
 import { report } from './reports.js';
 import { cohortCards } from './retention.js';
@@ -64,6 +65,7 @@ function reportCard(signal, { id }, saved) {
         : savedChart(catalog, kind, result, params, request),
       omitted(result, request),
       hintNote(result),
+      withoutAccount(result),
       estimateNote(result),
       footnote(result),
       div('made muted', madeAt(result)),
@@ -90,6 +92,7 @@ function reportCard(signal, { id }, saved) {
   const note = [
     capitalize(kind),
     periodLabel(request),
+    ...(kind === 'funnel' ? [`Within ${span(request.window_seconds ?? DEFAULT_WINDOW)}`] : []),
     ...filtersIn(params, 'filter', 'person').map((filter) => describe(filter, LABELS)),
   ];
   const element = h(

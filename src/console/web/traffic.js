@@ -1,9 +1,16 @@
 // A project's traffic: totals, a chart against the period before, and top lists that filter on a click.
 import { analysis, hintNote, noEventsYet, nothingFound } from './analysis.js';
+import { named, select } from './components.js';
 import { div } from './dom.js';
-import { intervalOf } from './period.js';
+import { intervalOf, usableIntervals } from './period.js';
 import { report, trafficReport } from './reports.js';
-import { compareFields, compareNote, comparePicker, earlierPeriod } from './traffic_compare.js';
+import {
+  compareFields,
+  compareNote,
+  comparePicker,
+  comparedRows,
+  earlierPeriod,
+} from './traffic_compare.js';
 import { CARDS, EVENTS, LABELS, chosenList, listCard } from './traffic_lists.js';
 import { liveVisitors } from './traffic_live.js';
 import { neighbourCards } from './traffic_neighbours.js';
@@ -15,7 +22,8 @@ const ROWS_MAX = 100;
 
 /**
  * The report, and up to two more with the same lists. While an event is selected, `baseline` is the
- * one without that filter. With Compare, `earlier` is that of the other period.
+ * one without that filter. With Compare, `earlier` is that of the other period, and `compared`
+ * has each list's rows with both periods' figures.
  * @type {typeof report}
  */
 async function loadTraffic(project, _name, { lists, compare, ...request }, signal) {
@@ -28,9 +36,15 @@ async function loadTraffic(project, _name, { lists, compare, ...request }, signa
     // It must equal the request of the page without that filter, which is probably remembered.
     selected && load({ filters: Object.keys(filters).length > 0 ? filters : undefined }),
   ]);
-  const earlier = compare && (await load({ ...earlierPeriod(compare, result), limit: ROWS_MAX }));
-  const isYearBefore = compare === 'year';
-  const previous = isYearBefore ? earlier.current : result.previous;
+  const earlierDays = compare && earlierPeriod(compare, result, request.interval);
+  const earlier = compare && (await load({ ...earlierDays, limit: ROWS_MAX }));
+  const previous = compare === 'year' ? earlier.current : result.previous;
+  /** @type {Json} */
+  const compared = {};
+  for (const key of compare ? lists : []) {
+    const rows = rowRequest(project, request, earlierDays, key, signal);
+    compared[key] = await comparedRows(result.responses[key], earlier.responses[key], key, rows);
+  }
   // Each response can come from another table, and the page is marked like the roughest.
   const all = [result, baseline, earlier]
     .filter(Boolean)
@@ -39,31 +53,45 @@ async function loadTraffic(project, _name, { lists, compare, ...request }, signa
     as_of: all.flatMap((each) => each.as_of ?? []).sort()[0],
     sample_share: Math.min(...all.map((each) => each.sample_share)),
   };
-  return { ...result, ...marks, previous, baseline, earlier, isYearBefore };
+  return { ...result, ...marks, previous, baseline, earlier, compared };
 }
 
 /**
- * A row has the same figures with its value as a further filter. A second `is` would replace the
- * first, and the filter on events takes only one condition.
- * @param {string} project @param {Json} request @param {Json} result @param {import('./traffic_lists.js').List} list
- * @returns {import('./traffic_lists.js').RowRequest | undefined}
+ * Loads chosen rows of a list. A row has the same figures with its value as a further filter. That
+ * cannot be added to an `is`, which it would replace, or to a filter on events, which takes one condition.
+ * @param {string} project @param {Json} request @param {Json} earlierDays @param {string} key @param {AbortSignal} signal
+ * @returns {Parameters<typeof comparedRows>[3]}
  */
-function rowRequest(project, { compare, ...request }, result, [key, name]) {
+function rowRequest(project, request, earlierDays, key, signal) {
+  const [, name] = CARDS.flat().find(([each]) => each === key) ?? EVENTS;
   const own = request.filters?.[name];
   if (own && (own.is || name === 'event')) return undefined;
-  return (values, isEarlier, signal) =>
+  return (values, isEarlier) =>
     report(
       project,
       'traffic',
       {
         ...request,
-        ...(isEarlier && earlierPeriod(compare, result)),
+        ...(isEarlier && earlierDays),
         filters: { ...request.filters, [name]: { ...own, is: values } },
         limit: ROWS_MAX,
         lists: [key],
       },
       signal,
     );
+}
+
+/** @param {URLSearchParams} params @param {import('./analysis.js').Update} update */
+function intervalPicker(params, update) {
+  const chosen = intervalOf(params);
+  /** @type {[string, string][]} */
+  const options = [...new Set([...usableIntervals(params, 'traffic'), chosen])].map((name) => [
+    name,
+    `By ${name}`,
+  ]);
+  const control = select(options, chosen, (interval) => update({ interval }));
+  control.ariaLabel = 'Interval';
+  return named('interval', control);
 }
 
 /** @param {Json} result @param {import('./traffic_lists.js').View} view @param {ReturnType<ReturnType<typeof neighbourCards>>} onePage */
@@ -119,7 +147,7 @@ export function trafficTab(signal, project) {
     }),
     filters: { labels: LABELS, suggest },
     status: live.element,
-    option: comparePicker,
+    options: (params, update) => [intervalPicker(params, update), comparePicker(params, update)],
     render(result, params, update, request) {
       const fields = { ...request, lists: undefined, compare: undefined };
       shown = { responses: result.responses, fields };
@@ -136,7 +164,6 @@ export function trafficTab(signal, project) {
             lists,
             current,
           ).then(({ responses }) => ({ ...responses[lists[0]], responses })),
-        rowRequest: (list) => rowRequest(project.id, request, result, list),
       };
       live.follow(result, view);
       return render(result, view, neighbourCard(result, view));

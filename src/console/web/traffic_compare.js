@@ -1,8 +1,8 @@
 // Compare: each row's change against an earlier period, which a second request reports.
-import { failure, named, select } from './components.js';
-import { div, h, replace } from './dom.js';
+import { named, select } from './components.js';
+import { div, h } from './dom.js';
 import { fitted, number } from './format.js';
-import { addDays, compareOf, daysOf, period } from './period.js';
+import { addDays, compareOf, daysOf, isWholeMonths, monthStart, period } from './period.js';
 import { signedChange } from './traffic_totals.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -41,11 +41,24 @@ export function compareFields(params) {
   return { compare, to, ...(period(params).days && last === today ? {} : fromFirst) };
 }
 
-/** The period of the second request. @param {string} compare @param {Json} result */
-export function earlierPeriod(compare, { current, previous }) {
+/** The same date a year earlier. February's last day stays its last. @param {string} day */
+function yearBefore(day) {
+  const next = addDays(day, 1);
+  if (next.endsWith('-01')) return addDays(monthStart(next, -12), -1);
+  return addDays(monthStart(day, -12), Number(day.slice(8)) - 1);
+}
+
+/**
+ * The period of the second request. A year before, months are the same months, and days the same weekdays.
+ * @param {string} compare @param {Json} result @param {string} interval
+ */
+export function earlierPeriod(compare, { current, previous }, interval) {
+  const byMonth = interval === 'month' || isWholeMonths(current.from, current.to);
   const [from, to] =
     compare === 'year'
-      ? [current.from, current.to].map((day) => addDays(day, -YEAR_DAYS))
+      ? [current.from, current.to].map((day) =>
+          byMonth ? yearBefore(day) : addDays(day, -YEAR_DAYS),
+        )
       : [previous.from, previous.to];
   return { from, to, days: undefined, range: undefined };
 }
@@ -84,7 +97,7 @@ function withChange(row, before, bound) {
  * The rows of the period, followed by those that only the earlier list has.
  * @param {Json} current The response with that list. @param {Json} earlier @param {string} key @returns {Json[]}
  */
-export function withChanges(current, earlier, key) {
+function withChanges(current, earlier, key) {
   const values = new Set(current[key].map((/** @type {Json} */ { value }) => value));
   return [
     ...current[key].map((/** @type {Json} */ row) =>
@@ -98,48 +111,34 @@ export function withChanges(current, earlier, key) {
   ];
 }
 
-const BOUND_NOTE =
-  'A figure with < is beyond that period’s list, so only the least change is known.';
-
 /**
- * Fills in, with one request, the figures that a cut list lacks: those of the period, or else the earlier ones.
- * @param {Json[]} rows Of withChanges. They are changed in place.
- * @param {{ current: Json, earlier: Json }} responses @param {string} key
- * @param {import('./traffic_lists.js').RowRequest | undefined} request
- * @returns {import('./traffic_details.js').Addition}
+ * Like withChanges, and requests the figures of the rows that either period's list has cut off.
+ * @param {Json} current @param {Json} earlier @param {string} key
+ * @param {((values: string[], isEarlier: boolean) => Promise<Json>) | undefined} request Gives a response whose list has these rows.
  */
-export function missingFigures(rows, { current, earlier }, key, request) {
-  const fallen = isCut(current, key) ? rows.filter(({ visitors }) => visitors === null) : [];
-  const risen = isCut(earlier, key) ? rows.filter(({ before }) => before === null) : [];
-  const isEarlier = fallen.length === 0;
-  const wanted = isEarlier ? risen : fallen;
-  const note = div('muted');
-  const explain = () =>
-    replace(note, rows.some((row) => row.visitors === null || row.before === null) && BOUND_NOTE);
-
-  /** @param {AbortSignal} signal @param {() => void} draw */
-  async function load(signal, draw) {
-    explain();
-    if (!request || wanted.length === 0) return;
-    try {
-      const values = wanted.map(({ value }) => value);
-      const response = await request(values, isEarlier, signal);
-      for (const row of wanted) {
-        const found = figuresIn(response, key, row);
-        const [now, before] = isEarlier ? [row, found.visitors] : [found, row.before];
-        Object.assign(row, withChange(now, before, boundOf(response, key)));
-      }
-      explain();
-      draw();
-    } catch (error) {
-      replace(
-        note,
-        failure(error, () => load(signal, draw)),
-      );
+export async function comparedRows(current, earlier, key, request) {
+  const rows = withChanges(current, earlier, key);
+  for (const isEarlier of [false, true]) {
+    const wanted = rows.filter((row) => (isEarlier ? row.before : row.visitors) === null);
+    if (!request || wanted.length === 0 || !isCut(isEarlier ? earlier : current, key)) continue;
+    const response = await request(
+      wanted.map(({ value }) => value),
+      isEarlier,
+    );
+    for (const row of wanted) {
+      const found = figuresIn(response, key, row);
+      const [now, before] = isEarlier ? [row, found.visitors] : [found, row.before];
+      Object.assign(row, withChange(now, before, boundOf(response, key)));
     }
   }
-  return { note, load };
+  return rows;
 }
+
+/** @param {Json[]} rows */
+export const boundNote = (rows) =>
+  rows.some(isLeast)
+    ? 'A figure with < is beyond that period’s list or sample, so only the least change is known.'
+    : '';
 
 /** A column of visitors, which a compared row can lack. @param {string} field @param {string} heading @returns {Column} */
 export const visitorsColumn = (field, heading) => ({
@@ -159,6 +158,7 @@ const isLeast = ({ visitors, before }) => visitors === null || before === null;
 const changeColumn = (field, heading, unit) => ({
   field,
   heading,
+  order: (row) => (row[field] === null && row.change ? Number.MAX_VALUE : row[field]), // New
   cell(row) {
     const title = `From ${row.before === null ? `fewer than ${number(row.bound)}` : number(row.before)}`;
     if (row.change === null) return h('span', { class: 'muted', title }, '–');

@@ -18,18 +18,20 @@ import { csvColumns, headingCell, rankingTable } from './traffic_table.js';
 
 const COLLATOR = new Intl.Collator('en', { numeric: true });
 
-/** Rows without the figure come last in both directions. @param {Json[]} rows @param {string} filter @param {Order} order */
-function sorted(rows, filter, { field, ascending }) {
+/** Rows without the figure come last in both directions. @param {Json[]} rows @param {Ranking} ranking @param {Order} order */
+function sorted(rows, { filter, columns }, { field, ascending }) {
+  /** @type {(row: Json) => any} */
+  const figure = columns.find((each) => each.field === field)?.order ?? ((row) => row[field]);
   /** @type {(a: Json, b: Json) => number} */
   const compare =
     field === 'value'
       ? (a, b) => COLLATOR.compare(valueLabel(filter, a.value), valueLabel(filter, b.value))
-      : (a, b) => a[field] - b[field];
+      : (a, b) => figure(a) - figure(b);
   return [
     ...rows
-      .filter((row) => row[field] != null)
+      .filter((row) => figure(row) != null)
       .sort((a, b) => (ascending ? compare(a, b) : compare(b, a))),
-    ...rows.filter((row) => row[field] == null),
+    ...rows.filter((row) => figure(row) == null),
   ];
 }
 
@@ -82,7 +84,7 @@ export function openDetails(title, ranking, { period, cut, note, additions }) {
     const matches = rows.filter(({ value }) =>
       [value, valueLabel(filter, value)].some((each) => each.toLowerCase().includes(text)),
     );
-    shown = order ? sorted(matches, filter, order) : matches;
+    shown = order ? sorted(matches, ranking, order) : matches;
     redraw(table, rankingTable(ranking, shown, sortingCell));
     csv.hidden = shown.length === 0;
     replace(found, `${text ? `${number(shown.length)} of ` : ''}${count(rows.length, 'row')}`);

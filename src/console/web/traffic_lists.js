@@ -5,13 +5,7 @@ import { reportCsv } from './csv.js';
 import { div, h } from './dom.js';
 import { countriesNote, noCountries } from './enrichment.js';
 import { count, isFromSdk, percentOf } from './format.js';
-import {
-  CARD_CHANGES,
-  DETAILED_CHANGES,
-  missingFigures,
-  visitorsColumn,
-  withChanges,
-} from './traffic_compare.js';
+import { CARD_CHANGES, DETAILED_CHANGES, boundNote, visitorsColumn } from './traffic_compare.js';
 import { openDetails } from './traffic_details.js';
 import { csvColumns, rankingTable } from './traffic_table.js';
 import { pageTimes } from './traffic_times.js';
@@ -21,7 +15,6 @@ import { METRICS, metricInCsv, metricText } from './traffic_totals.js';
 /** @typedef {import('./traffic_table.js').Column} Column */
 /** @typedef {import('./traffic_table.js').Ranking} Ranking */
 /** @typedef {[key: string, filter: string, title: string, tab?: string]} List */
-/** @typedef {(values: string[], isEarlier: boolean, signal: AbortSignal) => Promise<Json>} RowRequest Gives a response whose list has only these rows. */
 /**
  * @typedef {object} View What the page shows.
  * @property {Json} project
@@ -29,7 +22,6 @@ import { METRICS, metricInCsv, metricText } from './traffic_totals.js';
  * @property {import('./analysis.js').Update} update
  * @property {string} people What the first figure of a row counts.
  * @property {(lists: string[], signal: AbortSignal) => Promise<Json>} load Requests lists that are never approximate, for the same period and filters.
- * @property {(list: List) => RowRequest | undefined} rowRequest Undefined if the page's filters cannot be narrowed to a list's rows.
  */
 
 const ROWS_SHOWN = 8;
@@ -171,22 +163,22 @@ function foldedEvents(rows, { params, update }) {
  * @param {Json} result @param {List} list @param {View} view @param {Column[]} changes The columns that Compare adds.
  */
 function rankingOf(result, [key, filter], { people, update }, changes) {
-  const [current, earlier] = [result.responses[key], result.earlier?.responses[key]];
+  const compared = result.compared?.[key];
   const { addRates, note } = conversionOf(result, key);
   /** @type {Json[]} */
-  const rows = earlier ? withChanges(current, earlier, key) : structuredClone(current[key]);
+  const rows = structuredClone(compared ?? result.responses[key][key]);
   addRates(rows);
   const fromSdk = (/** @type {Json} */ { value }) => Number(key === 'events' && isFromSdk(value));
   /** @type {Column[]} */
   const columns = [
     { field: 'value', heading: LABELS.get(filter) ?? filter },
     visitorsColumn('visitors', people),
-    ...(earlier ? changes : []),
+    ...(compared ? changes : []),
     { field: 'count', heading: COUNTED[key] ?? 'Views' },
     ...(note ? [CONVERSION_COLUMN] : []),
   ];
   rows.sort((a, b) => fromSdk(a) - fromSdk(b));
-  return { ranking: { filter, columns, rows, update }, note, addRates };
+  return { ranking: { filter, columns, rows, update }, note };
 }
 
 /** Says which rows Details lacks, if any. @param {string} key @param {Json} current @param {Json} [earlier] */
@@ -206,21 +198,10 @@ function cutNote(key, current, earlier) {
 function showListDetails(result, list, view) {
   const [key, , title] = list;
   const [current, earlier] = [result.responses[key], result.earlier?.responses[key]];
-  const { ranking, note, addRates } = rankingOf(result, list, view, DETAILED_CHANGES);
+  const { ranking, note } = rankingOf(result, list, view, DETAILED_CHANGES);
   const { rows, columns } = ranking;
   /** @type {import('./traffic_details.js').Addition[]} */
   const additions = [];
-  if (earlier) {
-    const missing = missingFigures(rows, { current, earlier }, key, view.rowRequest(list));
-    additions.push({
-      note: missing.note,
-      load: (signal, draw) =>
-        missing.load(signal, () => {
-          addRates(rows);
-          draw();
-        }),
-    });
-  }
   if (key === 'pages') {
     const times = pageTimes(rows, (signal) => view.load(['page_times'], signal));
     columns.push(times.column);
@@ -228,7 +209,8 @@ function showListDetails(result, list, view) {
   }
   columns.push(...SESSION_COLUMNS.filter(({ field }) => field in rows[0]));
   const cut = cutNote(key, current, earlier);
-  openDetails(title, ranking, { period: current.current, cut, note, additions });
+  const notes = `${note} ${boundNote(rows)}`.trim();
+  openDetails(title, ranking, { period: current.current, cut, note: notes, additions });
 }
 
 /** @param {Json} result @param {List[]} lists @param {View} view @param {string | false} [remark] */

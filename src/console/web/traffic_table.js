@@ -14,6 +14,7 @@ import { iconOf } from './icons.js';
  * @property {string} field
  * @property {string} heading
  * @property {(row: Json) => Content} [cell] Without it, the field is a count.
+ * @property {(row: Json) => number | null} [order] What sorts the rows, if not the field.
  * @property {import('./csv.js').CsvColumn} [csv] Without it, the file has the heading and the field.
  */
 /**

@@ -42,9 +42,18 @@ export function metricInCsv(name) {
   return [METRICS[name].label + unit, (row) => row[name] && Math.round(factor * row[name])];
 }
 
-/** @param {Json} period */
-const dates = ({ from, to }) =>
-  [...new Set([from, to])].map((day) => intervalLabel(day, 'day', true)).join(' – ');
+/** @param {string} day */
+const yearOf = (day) => day.slice(0, 4);
+
+/** @param {Json} period @param {boolean} withYear */
+function dates({ from, to }, withYear) {
+  /** @param {string} day */
+  const year = (day) =>
+    withYear && (day === to || yearOf(day) !== yearOf(to)) ? `, ${yearOf(day)}` : '';
+  return [...new Set([from, to])]
+    .map((day) => intervalLabel(day, 'day', true) + year(day))
+    .join(' – ');
+}
 
 /** @param {number} change @param {string} unit @param {{ lessIsBetter?: boolean, isLeast?: boolean }} [kind] */
 export function signedChange(change, unit, { lessIsBetter = false, isLeast } = {}) {
@@ -142,14 +151,14 @@ export function overTime(result, params, update, pageTime) {
   const until = lastDay
     ? `, until ${lastDay === previous.to ? '' : `${intervalLabel(lastDay, 'day', true)} `}${lastTime.slice(0, 5)}`
     : '';
-  const year = result.isYearBefore ? `, ${previous.to.slice(0, 4)}` : '';
+  const withYear = yearOf(previous.from) !== yearOf(current.to);
   const series = [
     {
-      name: `${METRICS[metric].label}, ${dates(current)}`,
+      name: `${METRICS[metric].label}, ${dates(current, withYear)}`,
       values: now.map((point) => point[metric] ?? NaN),
     },
     {
-      name: dates(previous) + year + until,
+      name: dates(previous, withYear) + until,
       values: before.map((point) => point[metric] ?? NaN),
       labels: before.map((point) => markedInterval(point, interval)),
     },

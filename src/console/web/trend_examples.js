@@ -1,7 +1,7 @@
 // Links to trends of revenue, and of what PostHog's SDKs record by themselves.
 import { isShared } from './api.js';
 import { div, h } from './dom.js';
-import { withPeriodOf } from './period.js';
+import { addDays, daysOf, intervalOf, withPeriodOf } from './period.js';
 import { routePath, withParams } from './route.js';
 
 /**
@@ -10,6 +10,7 @@ import { routePath, withParams } from './route.js';
  * @property {string[]} [events] Without them, it takes one that has the property.
  * @property {string} reads The stored property without which it shows nothing.
  * @property {Record<string, string>} params
+ * @property {string} [interval] Replaces days in a period of four weeks or more.
  */
 
 const DEPTH = '$prev_pageview_max_scroll_percentage';
@@ -22,6 +23,7 @@ const EXAMPLES = [
     label: 'Revenue by source',
     reads: 'revenue',
     params: { count: 'sum', of: 'revenue', breakdown: '$first_channel' },
+    interval: 'week',
   },
   {
     label: 'Web vitals',
@@ -83,12 +85,15 @@ function eventWith({ names, has }, property) {
 /** @param {import('./explore.js').Catalog} catalog @param {Example} example @param {URLSearchParams} current Its period is kept. */
 function exampleLink(
   catalog,
-  { label, reads, events = [eventWith(catalog, reads)], params },
+  { label, reads, events = [eventWith(catalog, reads)], params, interval },
   current,
 ) {
   const pairs = [...events.map((name) => ['event', name]), ...Object.entries(params)];
-  const href = withParams(routePath(), withPeriodOf('trend', current, new URLSearchParams(pairs)));
-  return h('a', { href, class: 'button chip' }, label);
+  const all = withPeriodOf('trend', current, new URLSearchParams(pairs));
+  const { first, last } = daysOf(all);
+  if (interval && intervalOf(all) === 'day' && addDays(first, 27) <= last)
+    all.set('interval', interval);
+  return h('a', { href: withParams(routePath(), all), class: 'button chip' }, label);
 }
 
 /**

@@ -26,7 +26,7 @@ import {
 import { profileLabel } from './filters.js';
 import { capitalize, count, markedInterval } from './format.js';
 import { currentInterval, datesOf, intervalOf } from './period.js';
-import { listsPersons, personList, personsButton } from './report_persons.js';
+import { personList, personsButton } from './report_persons.js';
 import { report } from './reports.js';
 import { exampleLabel, exampleLinks } from './trend_examples.js';
 import { OF_PROPERTY, UNITS, VITALS, rating, withUnit } from './units.js';
@@ -92,6 +92,7 @@ function showPersons(catalog, result, params, request, selected) {
         div(
           '',
           count(row.events, 'event'),
+          request.sum && ` · ${count(row.numbers, 'value')}`,
           figuresOf(request.sum).map((name) => ` · ${name} ${withUnit(row[name], request.sum)}`),
         ),
       personList(
@@ -108,7 +109,7 @@ function showPersons(catalog, result, params, request, selected) {
     markedInterval(point, request.interval),
   ]);
   show({});
-  showDetails(`Persons: ${exampleLabel(params) ?? lineName(null, params)}`, [
+  showDetails(`${capitalize(nounOf(params))}s: ${exampleLabel(params) ?? lineName(null, params)}`, [
     div(
       'pair',
       choice('When', [['', 'The whole period'], ...intervals], start ?? '', (chosen) =>
@@ -143,7 +144,8 @@ function columnsOf(catalog, params) {
   const heading = params.has('profile')
     ? profileLabel(property)
     : (ORIGIN_LABELS.get(property) ?? catalog.labels.get(property) ?? property);
-  return { heading, measures: [...new Set([measure, 'persons', 'events', ...figuresOf(sum)])] };
+  const others = ['persons', 'events', ...figuresOf(sum), ...(sum ? ['numbers'] : [])];
+  return { heading, measures: [...new Set([measure, ...others])] };
 }
 
 /** @param {Catalog} catalog @param {Json[]} points @param {Json[]} totals @param {URLSearchParams} params */
@@ -170,14 +172,17 @@ function downloads(catalog, points, totals, params) {
 }
 
 /**
- * @param {Catalog} catalog @param {Json[]} rows @param {URLSearchParams} params @param {Json} request
+ * @param {Catalog} catalog @param {Json[]} rows @param {URLSearchParams} params
  * @param {(row: Json) => unknown} open
  */
-function totalsTable(catalog, rows, params, request, open) {
+function totalsTable(catalog, rows, params, open) {
   const { measure, sum } = measureOf(catalog, params);
   const { heading, measures } = columnsOf(catalog, params);
   /** @param {Json} row @param {string} name */
-  const figure = (row, name) => withUnit(row[name], OF_PROPERTY.includes(name) ? sum : '');
+  function figure(row, name) {
+    const hasFractions = rows.some((each) => each[name] % 1);
+    return withUnit(row[name], OF_PROPERTY.includes(name) ? sum : '', hasFractions ? 2 : 0);
+  }
   /** @param {Json} row */
   const nameCell = (row) =>
     row.value && row.last_uuid ? errorButton(catalog.project, row) : lineName(row.value, params);
@@ -191,7 +196,7 @@ function totalsTable(catalog, rows, params, request, open) {
     capitalize(measureName(name, nounOf(params))),
     (row) =>
       [measure, 'persons'].includes(name)
-        ? personsButton(request, figure(row, name), row.persons, () => open(row))
+        ? personsButton(figure(row, name), row.persons, () => open(row))
         : figure(row, name),
     'number',
   ];
@@ -230,7 +235,7 @@ export function trendCards(catalog, result, params, request) {
     name: lineName(value, params),
     colour,
     values: points.map((point) => point[measure] ?? NaN),
-    select: listsPersons(request) ? (at) => open(points[at]) : undefined,
+    select: isShared ? undefined : (at) => open(points[at]),
   }));
   const rank = rankOf(catalog, params);
   const ranked =
@@ -249,7 +254,7 @@ export function trendCards(catalog, result, params, request) {
     currentInterval(starts, params),
     isCount ? undefined : (value) => withUnit(value, sum),
   );
-  const figures = totalsTable(catalog, totals, params, request, open);
+  const figures = totalsTable(catalog, totals, params, open);
   return [
     card(
       {

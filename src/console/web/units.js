@@ -5,11 +5,14 @@ import { number, seconds } from './format.js';
 /** The measures that need a property. */
 export const OF_PROPERTY = ['sum', 'mean', 'median', 'p75'];
 
-/** @param {number | null} value */
-const amount = (value) =>
+/** @param {number | null} value @param {number} [decimals] The least number of them. */
+const amount = (value, decimals = 0) =>
   value === null
     ? '–'
-    : value.toLocaleString('en', { maximumFractionDigits: Math.abs(value) < 1 ? 4 : 2 });
+    : value.toLocaleString('en', {
+        minimumFractionDigits: decimals,
+        maximumFractionDigits: Math.abs(value) < 1 ? 4 : 2,
+      });
 
 /** @param {number} value */
 const milliseconds = (value) => `${number(Math.round(value))} ms`;
@@ -51,10 +54,10 @@ export const UNITS = new Map([
 ]);
 for (const [name, { format }] of VITALS) UNITS.set(name, format);
 
-/** A figure in its property's unit. The row of a trend's other values has no percentiles. @param {number | null} [value] @param {string} [property] */
-export function withUnit(value = null, property = '') {
+/** A figure in its property's unit. The row of a trend's other values has no percentiles. @param {number | null} [value] @param {string} [property] @param {number} [decimals] The least number of them, without a unit. */
+export function withUnit(value = null, property = '', decimals = 0) {
   const format = UNITS.get(property);
-  return format && value !== null ? format(value) : amount(value);
+  return format && value !== null ? format(value) : amount(value, decimals);
 }
 
 /** Null unless the property is a web vital. @param {string} [property] @param {number | null} [p75] */

@@ -35,3 +35,16 @@ def test_a_stored_blank_rule_loads_and_can_stay(server):
     assert change(client, exclude=edited | {"paths": " "}).status == 400
     assert change(client, exclude=edited | {"hosts": {"contains": " "}}).status == 400
     assert change(client, exclude=edited).json["exclude"] == edited
+
+
+def test_a_stored_rule_without_its_page_group_blocks_no_change(server):
+    client, stored = Client(server), {"paths": ["/admin/*", "/staff/*"]}
+    assert change(client, exclude={"hosts": "a"}).status == 200
+    assert server.stop() == 0
+    edit_database(server, f"UPDATE report_exclusions SET rules = '{json.dumps(stored)}'")
+    server.start()
+    assert change(client, page_groups=["/docs/*", "/new"]).status == 200
+    assert change(client, exclude={"paths": ["/admin/*", "/other/*"]}).status == 400
+    assert change(client, exclude={"paths": {"is": ["/admin/*", "/docs/*", "/new"]}}).status == 200
+    assert change(client, page_groups=["/new"], dry_run=True).status == 409
+    assert change(client, page_groups=["/docs/*"]).status == 200

@@ -80,4 +80,7 @@ def test_groups_name_past_pages_in_every_report(engine, table):
         assert change(exclude={"paths": "/blog/*"}, page_groups=["/blog/*"], dry_run=True) == 200
         assert change(exclude={"paths": ["/orders/:id", "/docs/*", "/café/SECRET"]}) == 200
         assert count() == count(plan="pro") == len(PAGES) - 6
-        assert change(page_groups=[]) == 200 and count() == len(PAGES) - 1
+        refused = site.request("PATCH", f"/api/v1/projects/{site.name}", {"page_groups": ["/orders/:id"]})
+        assert refused.status == 409 and "/docs/*" in refused.json["message"]
+        assert change(page_groups=["/docs/*", "/orders/:id"]) == 200 and count() == len(PAGES) - 7
+        assert change(page_groups=[], exclude={"paths": ["/café/SECRET"]}) == 200 and count() == len(PAGES) - 1

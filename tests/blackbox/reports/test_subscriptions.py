@@ -9,7 +9,6 @@ import pytest
 from access_kit import tool_call, unpack
 from analysis_kit import analyze, send
 from both_engines import EAGER, serving
-from conftest import ROOT
 from half_year import DAY, FIRSTS, NOW, Count, HalfYear, figures_in, without_staff_and_localhost
 from session_checks import too_many_events
 from session_site import Site
@@ -110,14 +109,17 @@ def test_the_open_are_listed_apart_from_those_who_dropped_off(site):
         return sorted({who for who, *attempt in Count(YEAR.events, request).attempts() if wanted(*attempt)})
 
     request = days_ago(60, 5) | TRIAL
-    ended, running = (persons(request, lambda _, level, has_time, flag=flag: level == 1 and has_time == flag)
-                      for flag in (False, True))
+    ended, running = (persons(request, lambda _, level, outcome, name=name: (level, outcome) == (1, name))
+                      for name in ("dropped", "open"))
     assert len(ended) > 10 and len(running) > 10
     assert listed(site, "funnel", request | {"dropped": True}) == ended
     assert listed(site, "funnel", request | {"open": True}) == running
     assert listed(site, "funnel", request | {"open": True, "dropped": True}) == sorted(ended + running)
     assert listed(site, "funnel", request) == persons(request, lambda _, level, __: level == 2)
     assert analyze(site, "funnel", request | {"list_dropped": True})["steps"][1]["dropped_ids"] == ended
+    hasty = request | {"window_seconds": 7 * 86400}
+    late = persons(hasty, lambda _, level, outcome: (level, outcome) == (1, "late"))
+    assert listed(site, "funnel", hasty | {"late": True}) == late != []
     recent = days_ago(5, 0) | TRIAL | {"list_persons": True, "dropped": True}
     assert "open lists them" in analyze(site, "funnel", recent)["hint"]
 
@@ -150,13 +152,13 @@ def test_the_command_and_mcp_give_the_same_figures(site):
         status, body = unpack(site.request("POST", "/mcp", call, site.key("query:read")).json["result"])
         assert status == 200 and figures_in(kind, body) == getattr(Count(YEAR.events, request), kind)()
     words = ("analyze", "funnel", site.name, "--from", ALL["from"], "--to", ALL["to"], "--steps", "trial,paid",
-             "--window-seconds", str(TRIAL["window_seconds"]), "--count-by", "$groups.company")
+             "--window-seconds", "30d", "--count-by", "$groups.company")
     paid = Count(YEAR.events, ALL | TRIAL | ACCOUNTS).funnel()[None, 2]
     heading, _, row = (line.split() for line in site.server.cli(*words, check=0).stdout.splitlines())
     *_, exported = csv.DictReader(io.StringIO(site.server.cli(*words, "--format=csv", check=0).stdout))
     printed = dict(zip(map(str.lower, heading), row, strict=True))
     assert {name: int(exported[name]) for name in paid} == paid
-    assert {name: int(printed[name]) for name in paid} == paid | {"dropped": paid["dropped"] - paid["open"]}
+    assert {name: int(printed[name]) for name in paid} == paid
 
 
 def test_the_command_names_the_window_and_its_dropped_are_those_that_it_lists(site):
@@ -165,11 +167,15 @@ def test_the_command_names_the_window_and_its_dropped_are_those_that_it_lists(si
 
     table, listing = run(), run("--list-persons", "--dropped", "--persons-limit", "1000")
     heading, _, row = (line.split() for line in table.stdout.splitlines())
-    assert int(row[-1]) > 0 and heading[-1] == "OPEN"
+    assert int(row[-2]) > 0 and int(row[-1]) > 0 and heading[-2:] == ["OPEN", "LATE"]
     assert int(row[heading.index("DROPPED")]) == len(listing.stdout.splitlines()) - 1 > 0
     for result in table, listing:
         assert "only within 14 days of the first; --window-seconds changes" in result.stderr
-    assert "DROPPED leaves them out" in table.stderr and "dropped includes them" in run("--format=csv").stderr
+    assert "a longer window would count them" in table.stderr
+    assert "longer window" not in run("--window-seconds", "366 days").stderr
+    for window in "367d", "0", "1.5s", "soon":
+        refused = site.server.cli("analyze", "funnel", site.name, "--steps", "a,b", "--window-seconds", window, check=2)
+        assert "as in 30d" in refused.stderr
     site.server.cli("saved-report", "save", site.name, "trials", "funnel", "--request",
                     json.dumps(TRIAL | {"window_seconds": 337 * 3600}), check=0)
     saved = site.server.cli("saved-report", "run", site.name, "trials", check=0)
@@ -190,14 +196,40 @@ def test_an_interval_that_the_period_cuts_says_how_many_days_it_has(site, unit, 
         start: days if days < whole[start] else None for start, days in covered.items()}
 
 
-def test_the_guides_query_lists_every_account_of_a_funnel(site):
-    assert '"List the accounts"' in analyze(site, "trend", ACCOUNTS | {"list_persons": True}, 400)["message"]
-    section = (ROOT / "docs/guides/analyses.md").read_text().split("### List the accounts\n")[1]
-    sql = section.split("<<'END'\n")[1].split("\nEND\n")[0].replace("14 * 86400", str(TRIAL["window_seconds"]))
-    sql = sql.replace("2025-12-01", ALL["from"]).replace("2025-12-31", ALL["to"])
-    rows = site.request("POST", f"/api/v1/projects/{site.name}/query", {"sql": sql}).json["data"]
-    expected = {account: level for account, _, level, _ in Count(YEAR.events, ALL | TRIAL | ACCOUNTS).attempts()}
-    assert {row["account"]: row["step"] for row in rows} == expected and len(expected) > 100
+def test_a_figure_lists_its_accounts(site):
+    request = ALL | TRIAL | ACCOUNTS
+    attempts = list(Count(YEAR.events, request).attempts())
+    dropped = sorted(account for account, _, level, outcome in attempts if (level, outcome) == (1, "dropped"))
+    assert listed(site, "funnel", request | {"step": 1}) == sorted(account for account, *_ in attempts)
+    assert listed(site, "funnel", request | {"dropped": True}) == dropped != []
+    assert analyze(site, "funnel", request | {"list_dropped": True})["steps"][1]["dropped_ids"] == dropped[:100]
+    assert listed(site, "trend", ALL | REVENUE | ACCOUNTS) == sorted({
+        account for event in YEAR.events if event.name == "paid" and (account := Count([], request).who(event))})
+    assert listed(site, "retention", ALL | RENEWAL | ACCOUNTS) == listed(site, "funnel", request | {"step": 1})
+
+
+@pytest.mark.parametrize("kind, request_, names", [
+    ("trend", REVENUE, {"paid"}), ("trend", REVENUE | {"breakdown": "revenue", "limit": 1}, {"paid"}),
+    ("funnel", TRIAL, {"trial", "paid"}), ("funnel", TRIAL | {"breakdown": "variant", "limit": 1}, {"trial", "paid"}),
+    ("retention", RENEWAL, {"trial", "paid"})])
+def test_a_report_counts_the_events_without_an_account(site, kind, request_, names):
+    count = Count([], ALL | ACCOUNTS)
+    expected = sum(event.name in names and not count.who(event) for event in YEAR.events)
+    assert analyze(site, kind, ALL | request_ | ACCOUNTS)["events_without_account"] == expected > 0
+    assert "events_without_account" not in analyze(site, kind, ALL | request_)
+
+
+@pytest.mark.parametrize("more", [{}, ACCOUNTS])
+def test_each_value_is_the_funnel_with_that_filter(site, more):
+    def figures(rows):
+        return [{name: row[name] for name in ("persons", "dropped", "open", "late", "median_seconds")} for row in rows]
+
+    request = ALL | TRIAL | more | {"window_seconds": 14 * 86400}
+    rows = analyze(site, "funnel", request | {"breakdown": "variant"})["steps"]
+    assert len(rows) > 2
+    for value in {row["value"] for row in rows}:
+        filtered = analyze(site, "funnel", request | {"filters": {"variant": value}})["steps"]
+        assert figures(row for row in rows if row["value"] == value) == figures(filtered)
 
 
 def test_viewers_get_no_group_or_account(site):
@@ -217,8 +249,7 @@ def test_the_catalog_names_the_types_of_groups(site):
 
 
 @pytest.mark.parametrize("kind, request_, cause", [
-    ("trend", ACCOUNTS | {"list_persons": True}, "count_by cannot list persons"),
-    ("funnel", TRIAL | ACCOUNTS | {"list_dropped": True}, "count_by cannot list persons"),
+    ("funnel", TRIAL | {"late": True}, "late needs list_persons"),
     ("trend", {"count_by": "$first_channel"}, "not a filter or count_by"),
     ("trend", {"filters": {"$first_channel": "paid"}}, "a breakdown, but not a filter"),
     ("retention", {"breakdown": "$week"}, "takes interval"),
