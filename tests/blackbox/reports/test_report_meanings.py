@@ -17,7 +17,7 @@ NO_PROFILE = {"$process_person_profile": False}
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
     with serving(engine, "--query-table", "on", "--slow-query-ms", "0", env=env) as server:
-        server.sites = [Client(server) for _ in range(10)]
+        server.sites = [Client(server) for _ in range(13)]
         server.allow_queries()
         yield server
 
@@ -56,6 +56,36 @@ def reports_of(server, *events):
 
 def column(rows, name):
     return {row["value"]: row[name] for row in rows}
+
+
+def test_a_web_vital_belongs_to_the_page_that_was_measured(server):
+    def vitals(url, **values):
+        return event("$web_vitals", "ann", at(2, 2), {"$lib": "web", "$current_url": url, "$pathname": "/next", **values})
+
+    report = reports_of(server, vitals("https://a.example/slow?x=/1", lcp=9000), vitals("https://a.example/slow", inp=8),
+                        vitals("https://a.example", lcp=700), vitals("", lcp=100))
+    for name in "$page", "$pathname":
+        assert column(report("trend", breakdown=name)["totals"], "events") == {"/slow": 2, "/": 1, "/next": 1}
+        totals = report("trend", breakdown=name, sum="lcp")["totals"]
+        assert column(totals, "p75") == {"/slow": 9000, "/": 700, "/next": 100}
+        assert column(totals, "numbers") == {"/slow": 1, "/": 1, "/next": 1}
+
+
+def test_scroll_depth_follows_exclusions_and_page_groups(server):
+    site, depth, left = server.sites[-1], "$prev_pageview_max_scroll_percentage", "$prev_pageview_pathname"
+    paths = ["/orders/1", "/orders/2", "/admin/users", "/"]
+    report = reports_of(server, *(view("ann", at(2, n), {"$pathname": path, left: paths[n], depth: n / 2})
+                                  for n, path in enumerate(paths[1:])))
+    settings = {"page_groups": ["/orders/:id"], "exclude": {"paths": {"starts_with": "/admin"}}}
+    assert site.request("PATCH", f"/api/v1/projects/{site.name}", settings).status == 200
+    assert column(report("trend", sum=depth, breakdown=left)["totals"], "mean") == {"/orders/:id": 0.25}
+    assert report("trend", sum=depth, filters={left: "/orders/2"})["totals"][0]["mean"] == 0.5
+    assert report("trend", sum=depth, list_persons=True, filters={left: "/admin/users"})["persons"] == []
+
+
+def test_a_small_rate_has_two_significant_digits(server):
+    report = reports_of(server, *(event("trial", f"u{n}", at(2)) for n in range(2400)), event("paid", "u0", at(3)))
+    assert [row["percent"] for row in report("funnel", steps=["trial", "paid", "left"])["steps"]] == [100, 0.042, 0]
 
 
 def test_an_id_that_a_server_made_up_is_no_person(server):
@@ -222,7 +252,7 @@ def test_the_traffic_report_warns_for_each_period_with_merged_cookieless_visitor
 
 def test_a_reader_without_the_right_to_the_view_of_event_parts_still_gets_reports():
     def as_released(xml):
-        older, count = re.subn(r", SELECT ON `q_columns`\.event_parts_v4", "", xml)
+        older, count = re.subn(r", SELECT ON `q_columns`\.event_parts_v5", "", xml)
         assert count
         return older
 
