@@ -252,6 +252,20 @@ test('messages name what the page shows', async () => {
   await see('Sign out');
 });
 
+test('a person’s open page shows that they were erased elsewhere', async () => {
+  await post('/batch', { api_key: await server.project('left'),
+    batch: [{ event: 'signup', distinct_id: 'flo', properties: { $set: { email: 'flo@left.example' } } }] });
+  await server.cli('wait');
+  await open('projects/left/persons?id=flo');
+  await see('flo@left.example');
+  await server.cli('person', 'erase', 'left', 'flo', '--yes', '--no-physical');
+  await until('the page has lost the person', async () => {
+    await page.evaluate(() => document.dispatchEvent(new Event('visibilitychange')));
+    return (await page.getByText('No such person').count()) > 0;
+  }, { pause: 1000 });
+  assert.ok(!(await page.content()).includes('flo@left.example'));
+});
+
 test('an erasure clears the shown and the remembered reports of every tab', async () => {
   const byEmail = `projects/shop/trends?event=$pageview&profile=email&${WEEK}`;
   const [showing, away] = [await newTab(), await newTab()];

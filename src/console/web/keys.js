@@ -151,6 +151,11 @@ export function createLink(project) {
       'Anyone with the link can see traffic, trends, funnels and retention, including page paths and event names, ' +
         'until you revoke it. They cannot see persons, run SQL or change anything.',
     ),
+    h(
+      'p',
+      { class: 'muted' },
+      'In paths, they see :id in place of a token or an email address. Add a page group to hide other parts of a path, or to show a name that looks like a token.',
+    ),
     textField('Name', 'name', { required: true, value: 'shared-link' }),
   );
 }

@@ -1,5 +1,5 @@
 // The list of persons, and one person's page.
-import { apiExact, can, projectPath, runSql } from './api.js';
+import { anySignal, apiExact, can, projectPath, runSql } from './api.js';
 import {
   badge,
   button,
@@ -13,6 +13,7 @@ import {
   stats,
   time,
 } from './components.js';
+import { closeDialog } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { erasePerson, erasureList, erasureReport } from './erasure.js';
 import { SDK_PROPERTY } from './event_text.js';
@@ -169,11 +170,15 @@ function idsCard(uuid, ids) {
   );
 }
 
-/** @param {AbortSignal} signal @param {string} project @param {string[]} ids */
-const activity = (signal, project, ids) =>
+/**
+ * @param {AbortSignal} signal @param {string} project @param {string[]} ids
+ * @param {(signal: AbortSignal) => Promise<void>} alongside Runs with each refresh.
+ */
+const activity = (signal, project, ids, alongside) =>
   live(
     signal,
     async (current) => {
+      await alongside(current);
       const { user, condition } = eventsOf(ids);
       const {
         data: [row],
@@ -200,38 +205,68 @@ const activity = (signal, project, ids) =>
     IDLE_MS,
   );
 
+/** @param {string} project */
+const noSuchPerson = (project) =>
+  div(
+    'card',
+    empty(
+      'No such person',
+      'No person has this ID. It may have been erased.',
+      link('Search persons', `projects/${project}/persons`, 'button'),
+    ),
+  );
+
+/** @param {string} project @param {Json} person */
+const personHeading = (project, person) => [
+  div('row', h('h2', { class: 'name' }, displayName(person)), kindBadge(person)),
+  can('events:edit') &&
+    button('Erase person', () => erasePerson(project, person, displayName(person)), 'danger'),
+];
+
 /** @param {AbortSignal} signal @param {string} project @param {string} id A distinct id or a person's UUID. */
 async function personPage(signal, project, id) {
-  const person = await apiExact(`${projectPath(project)}/persons`, {
-    query: { distinct_id: id },
-    signal,
-    allow: 404,
-  });
-  if (person.error) {
-    return div(
-      'card',
-      empty(
-        'No such person',
-        'No person has this ID. It may have been erased.',
-        link('Search persons', `projects/${project}/persons`, 'button'),
-      ),
-    );
+  /** @param {AbortSignal} current */
+  const load = (current) =>
+    apiExact(`${projectPath(project)}/persons`, {
+      query: { distinct_id: id },
+      signal: current,
+      allow: 404,
+    });
+  const first = await load(signal);
+  if (first.error) return noSuchPerson(project);
+  const [page, heading, aside] = [div('stack'), div('toolbar'), div('stack')];
+  const gone = new AbortController();
+  const whileShown = anySignal(signal, gone.signal);
+  let shown = '';
+  /** @param {Json} person */
+  function show(person) {
+    if (JSON.stringify(person) === shown) return;
+    shown = JSON.stringify(person);
+    if (person.error) {
+      gone.abort();
+      closeDialog();
+      replace(page, noSuchPerson(project));
+    } else {
+      replace(heading, personHeading(project, person));
+      replace(
+        aside,
+        profileCard(person.properties),
+        idsCard(person.person_id, person.distinct_ids),
+      );
+    }
   }
-  const { person_id: uuid, distinct_ids: ids, properties } = person;
-  return [
-    div(
-      'toolbar',
-      div('row', h('h2', { class: 'name' }, displayName(person)), kindBadge(person)),
-      can('events:edit') &&
-        button('Erase person', () => erasePerson(project, person, displayName(person)), 'danger'),
-    ),
-    activity(signal, project, ids),
+  const ids = first.distinct_ids;
+  show(first);
+  page.append(
+    heading,
+    activity(whileShown, project, ids, (current) => load(current).then(show)),
     div(
       'with-aside person',
-      card({ title: 'Timeline' }, timeline(signal, project, ids)),
-      div('stack', profileCard(properties), idsCard(uuid, ids)),
+      card({ title: 'Timeline' }, timeline(whileShown, project, ids)),
+      aside,
     ),
-  ];
+  );
+  return page;
 }
 
 /** @type {import('./projects.js').Tab} */
