@@ -51,8 +51,8 @@ extern const char *const exclusion_names[];
  * which may name a group that no longer exists. */
 int filter_read_exclusions(struct call *call, struct slice rules, const struct slice *groups,
                            struct buf conditions[EXCLUSION_COUNT], struct err *e) MUST_CHECK;
-/* Refuses new page `groups` that lack one which an exclusion names: the request's `exclude`, or else
- * the project's. */
+/* Refuses new page `groups` that lack one which an exclusion names: the request's `exclude`, or
+ * else the project's. */
 int filter_refuse_orphans(struct call *call, struct slice groups, struct err *e) MUST_CHECK;
 /* Refuses a blank text or name in `rules`, which filter_read_exclusions has accepted, unless the
  * project's `stored` rules have one in the same place. So those can be edited around it. */
