@@ -135,8 +135,8 @@ def test_a_cut_list_keeps_the_largest_and_says_what_it_leaves_out(server):
     revenue = {"event": "paid", "sum": "amount", "breakdown": "via", "limit": 8}
     by_sum, by_persons = report("trend", rank_by="sum", **revenue), report("trend", **revenue)
     assert [row["sum"] for row in by_sum["totals"]] == [5000, *[20] * 7]
-    assert by_sum["rest"] == {"values": 3, "events": 6, "sum": 60, "mean": 10}
-    assert by_persons["rest"] == {"values": 3, "events": 6, "sum": 5040, "mean": 1008}
+    assert by_sum["rest"] == {"values": 3, "events": 6, "sum": 60, "mean": 10, "numbers": 6}
+    assert by_persons["rest"] == {"values": 3, "events": 6, "sum": 5040, "mean": 1008, "numbers": 5}
     assert by_sum["not_numbers"] == by_persons["not_numbers"] == 1
     assert report("trend", **revenue | {"limit": 11})["rest"] is None
     only_in_rest = report("trend", sum="amount", breakdown="via", rank_by="events", limit=1)
@@ -221,13 +221,13 @@ def test_a_conversion_keeps_its_source(server):
     assert column(late["totals"], "events") == {"": 1} and "30 days" in late["hint"]
 
 
-def test_a_funnel_credits_the_attempt_that_it_counts(server):
+def test_a_funnel_counts_a_person_under_each_value_that_they_start_with(server):
     google, email = {"$referring_domain": "www.google.com"}, {"utm_medium": "email"}
     report = reports_of(server, view("ann", at(2), google), view("ann", at(25), email),
                         event("signup", "ann", at(25, 2)), view("bob", at(2), google), view("bob", at(25), email))
     steps = report("funnel", steps=["$pageview", "signup"], window_seconds=3600, breakdown="$session_channel")["steps"]
     assert [(step["value"], step["persons"], step["median_seconds"]) for step in steps] == [
-        ("email", 1, None), ("email", 1, 120), ("search", 1, None), ("search", 0, None)]
+        ("email", 2, None), ("email", 1, 120), ("search", 2, None), ("search", 0, None)]
 
 
 def test_a_site_is_not_its_own_referrer_and_a_headless_browser_no_visitor(server):
