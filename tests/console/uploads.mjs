@@ -70,3 +70,14 @@ test('the filters survive a reload', async () => {
       ['verified', 'absent']);
   }
 });
+
+test('a new destination first says how many files stay behind', async () => {
+  fs.mkdirSync(`${work}/new`);
+  await open('projects/scans/files');
+  await click('Change destination');
+  await page.getByLabel('Existing directory').fill(`${work}/new`);
+  await click('Save destination');
+  await see('4 delivered files will stay behind');
+  await click('Save destination');
+  await see(`${work}/new`);
+});

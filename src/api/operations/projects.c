@@ -17,6 +17,7 @@
 #include "events/clickhouse/shards.h"
 #include "events/ingest/capture.h"
 #include "events/schema/events_schema.h"
+#include "files/package/backlog.h"
 #include "files/package/deleted_project.h"
 #include "files/package/retention.h"
 #include "os/os.h"
@@ -174,6 +175,33 @@ int manage_check_time_zone(const struct input *zone, struct err *e)
     return 0;
 }
 
+static bool names_a_destination(struct slice settings)
+{
+    static const char *const names[] = {"sink", "directory", "endpoint", "bucket"};
+
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        if (json_member(settings, slice_cstr(names[i]), &(struct slice){})) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void put_destination_effect(struct call *call)
+{
+    struct backlog_move files;
+    struct err why = {};
+
+    if (backlog_count_move(call->m->data, call_input(call, "id")->text.ptr, &files, &why) != 0) {
+        log_line(LOG_WARN, "manage", "cannot count the files of a destination: %s", why.text);
+    } else if (files.following + files.staying > 0) {
+        jw_object(call->out, "destination_effect");
+        jw_uint(call->out, "files_following", (uint64_t)files.following);
+        jw_uint(call->out, "files_staying", (uint64_t)files.staying);
+        jw_end_object(call->out);
+    }
+}
+
 /* The count is advice. If it fails, the change is still made, and `complete` is false. */
 static int check_update(struct call *call, struct err *e)
 {
@@ -185,6 +213,9 @@ static int check_update(struct call *call, struct err *e)
     int r = manage_check_time_zone(call_input(call, "timezone"), e);
 
     r = r != 0 ? r : manage_settings_check(call, e);
+    if (r == 0 && artifacts->given && names_a_destination(artifacts->text)) {
+        put_destination_effect(call);
+    }
     if (r != 0 || !artifacts->given || !json_member(artifacts->text, SLICE("retention"), &value)) {
         return r;
     }
@@ -596,11 +627,17 @@ static const struct field retention_effect[] = {
     FIELD(INT, "bytes_later", "The disk space they use"),
     FIELD(BOOL, "complete", "False if counting failed or stopped after three seconds"),
     {0}};
+static const struct field destination_effect[] = {
+    FIELD(INT, "files_following", "Files that are not yet sent, and so go to that destination"),
+    FIELD(INT, "files_staying", "Files that are sent or verified, and stay where they are"),
+    {0}};
 static const struct field updated[] = {
     PROJECT_FIELDS,
     WARNING_FIELD,
     FIELD(OBJECT, "retention_effect", "What the given retention deletes",
           .members = retention_effect, .optional = true),
+    FIELD(OBJECT, "destination_effect", "What the given destination means for existing files",
+          .members = destination_effect, .optional = true),
     FIELD(BOOL, "dry_run", "Present if nothing was changed", .optional = true),
     {0}};
 static const struct field show_output[] = {
@@ -643,7 +680,7 @@ static const struct field update_input[] = {
           "Replaces the patterns that name pages in reports, as in [\"/orders/:id\",\"/docs/*\"]; "
           "[] removes them",
           .max = PAGE_GROUPS_MAX, .optional = true),
-    FIELD(BOOL, "dry_run", "Change nothing, and report what a retention would delete",
+    FIELD(BOOL, "dry_run", "Change nothing, and report the effect of a retention or a destination",
           .optional = true),
     {0}};
 

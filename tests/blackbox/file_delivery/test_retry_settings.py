@@ -32,7 +32,8 @@ def test_waiting_files_follow_a_new_directory(world):
     files = [world.accept(old, name="a.bin") for _ in range(4)]
     world.wait_state(files[0], "retry_wait")
     wait_for(lambda: all(map(world.delivery, files)))
-    world.cli("project", "set", old.name, "--directory", new)
+    printed = world.cli("project", "set", old.name, "--directory", new).stdout
+    assert "go to this destination: 4\n" in printed and "stay where they are: 1\n" in printed
     away.rename(old)
     for file in files:
         world.check_delivered(file, new)
