@@ -203,7 +203,8 @@ SETTINGS final = 0, {{in the background}}
   WHERE project = {{project}} AND is_deleted = 0 AND {{range}})
 
 -- A part stays within a quarter of an hour, so it belongs to one day in every time zone, and within a
--- slice of an hour of arrival, which is what a repair replaces.
+-- slice of an hour of arrival, which is what a repair replaces. The three rewrites of GROUP BY are off,
+-- because here they only cost time for planning.
 -- name: insert parts
 INSERT INTO tallyman.sessions_v1 ({{part columns}}, version, checked_ms)
 SELECT {{part key}},
@@ -221,7 +222,8 @@ GROUP BY {{part key}}, {{from an ad}}, first_url = '', first_page = '', if(pages
     roundDown(toUnixTimestamp64Milli(received_at), CAST([0{{slice starts}}], 'Array(Int64)'))) AS slice_start
 SETTINGS {{in the background}}, max_block_size = 8192, max_partitions_per_insert_block = 0,
   max_bytes_before_external_group_by = 268435456, do_not_merge_across_partitions_select_final = 1,
-  insert_deduplicate = 0
+  insert_deduplicate = 0, optimize_aggregators_of_group_by_keys = 0, optimize_group_by_function_keys = 0,
+  optimize_injective_functions_in_group_by = 0
 
 -- Writes nothing if the project's rows have been removed since {{last version}}. It does not count the rows
 -- of an insert that was given up and ended later, so those show as damage, as do old parts in the {{range}} that
