@@ -1,6 +1,5 @@
-# Tallyman behind Caddy, which obtains the certificate. See docs/install.md.
-#     echo TALLYMAN_HOST=tally.example >.env
-#     docker compose up -d
+# Tallyman behind Caddy, which obtains the certificate. See docs/operations/containers.md.
+# Put your own settings into .env and compose.override.yaml, so that this file can be updated.
 services:
   tallyman:
     build: .
@@ -15,6 +14,18 @@ services:
       - data:/var/lib/tallyman
       - keys:/var/lib/tallyman-keys
       - files:/var/spool/tallyman
+
+  # It waits for the running server, and a restart makes no extra backup.
+  backup:
+    build: .
+    init: true
+    restart: unless-stopped
+    command: backup ${BACKUP_TO:-/var/backups/tallyman} --data /var/lib/tallyman --every ${BACKUP_EVERY:-1d}
+    volumes:
+      - data:/var/lib/tallyman
+      - keys:/var/lib/tallyman-keys
+      - files:/var/spool/tallyman
+      - ${BACKUP_FOLDER:-backups}:/var/backups/tallyman
 
   # No depends_on: Caddy must keep running while Tallyman is replaced.
   caddy:
@@ -66,4 +77,5 @@ volumes:
   data:
   keys:
   files:
+  backups:
   certificates:

@@ -216,3 +216,18 @@ def test_a_container_generates_a_pipeline_key_unless_it_is_given_one(prefix, wor
         for start in first second; do container-entrypoint $check; cat $key; done
         stat -c %a $key
     """))
+
+
+@pytest.mark.privileged
+def test_a_container_keeps_its_data_on_the_volume_whatever_the_flags(prefix, workdir):
+    (workdir / "own.json").write_text('{"grace_ms": 30000}')
+    shown = run_in_empty_system(prefix, workdir, """
+        show() { container-entrypoint serve --print-config "$@" | grep -E '"(data|grace_ms)"'; }
+        show --clickhouse-listen 127.0.0.1:8123
+        show --config own.json
+        show --data /run/elsewhere
+        mkdir data  # where such a server of an earlier image has its data
+        show --clickhouse-listen 127.0.0.1:8123
+    """)
+    assert re.findall(r'"value":"?([^",]*)', shown) == [
+        "/var/lib/tallyman", "5000", "/var/lib/tallyman", "30000", "/run/elsewhere", "5000", "./data", "5000"]
