@@ -128,7 +128,7 @@ static int collect_deleted_file(struct carry *c, const char *path, const char *i
     struct file_deletion deletion;
     int r = file_deletion_read_at(path, id, &deletion, e);
 
-    if (r == 0 && deletion.deleted_ms < c->undo_from_ms) {
+    if (r == 0 && !deletion.with_project && deletion.deleted_ms < c->undo_from_ms) {
         buf_put(&c->deleted_files, &deletion, sizeof deletion);
     }
     return c->deleted_files.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for deleted files")

@@ -45,9 +45,7 @@ struct command_style {
     bool ignores_other_options; /* of the verb's other commands, which are otherwise an error */
 };
 
-/* `event erase` is `person erase` with the user named by an option. It has no route of its own. */
-const struct operation *command_event_erase(void);
-/* The operations of the table, then that one, then NULL. */
+/* The operations of the table, then `event erase`, then NULL. */
 const struct operation *command_at(size_t index);
 /* True if the table has this verb and, unless it is NULL, this subcommand. */
 bool command_exists(const char *verb, const char *subcommand);

@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "base/ensure.h"
 #include "cli/help.h"
 #include "cli/verbs.h"
 #include "os/os.h"
@@ -32,12 +33,35 @@ bool command_matches(const struct operation *op, const char *verb, const char *s
            (subcommand == NULL || (*subcommand != '\0' && strcmp(w.subcommand, subcommand) == 0));
 }
 
+/* `event erase` is `person erase` with the user named by an option. It has no route of its own. */
+static const struct operation *event_erase(void)
+{
+    static struct field input[COMMAND_INPUTS_MAX] = {
+        FIELD(TEXT, "distinct_id", "The user whose events are deleted", .optional = true),
+        FIELD(TEXT, "person_id", "Or a person's UUID, to erase all of its ids", .optional = true)};
+    static struct operation form;
+    const struct operation *job = operation_find("erase-user");
+    size_t count = 2;
+
+    for (const struct field *f = job->input; f->name != NULL; f++) {
+        if (strcmp(f->name, "user") != 0 && strcmp(f->name, "by") != 0) {
+            ensure(count + 1 < COMMAND_INPUTS_MAX);
+            input[count++] = *f;
+        }
+    }
+    form = *job;
+    form.id = form.command = "event erase";
+    form.summary = EVENT_ERASE_SUMMARY;
+    form.input = input;
+    return &form;
+}
+
 const struct operation *command_at(size_t index)
 {
     if (operation_at(index) != NULL) {
         return operation_at(index);
     }
-    return operation_at(index - 1) != NULL ? command_event_erase() : NULL;
+    return operation_at(index - 1) != NULL ? event_erase() : NULL;
 }
 
 bool command_exists(const char *verb, const char *subcommand)

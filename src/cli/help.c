@@ -295,7 +295,7 @@ static void print_all(void)
                   "`tallyman help SECTION` prints one section, such as files or history.\n"
                   "A project is the command's first argument, or --project ID.\n"
                   "Exit codes: 0 success, 1 failure, 2 invalid usage or configuration,\n"
-                  "3 integrity violation, 4 incomplete backup, restore or import.\n");
+                  "3 integrity violation, 4 incomplete backup, restore, import or erasure.\n");
 }
 
 static void print_core(void)

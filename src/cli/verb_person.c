@@ -1,4 +1,4 @@
-/* tallyman person build and rebuild: requests page after page. */
+/* tallyman person list, and person build and rebuild, which request page after page. */
 #include "cli/command.h"
 #include "os/os.h"
 #include "term/pause.h"
@@ -58,7 +58,30 @@ static void explain_rebuild(struct command *c, bool confirmed)
     }
 }
 
+static bool print_persons(struct slice body)
+{
+    return command_print_table(operation_find("list-persons")->output->members,
+                               api_text(body, "persons"));
+}
+
+/* Standard output has only the table; undelivered events are a warning, as for a report. */
+static int list_persons(struct command *c)
+{
+    struct client_answer response;
+    int code = command_send(c, &response);
+
+    if (code == EXIT_DONE) {
+        struct slice body = buf_slice(&response.body);
+
+        code = command_print(c, body);
+        query_warn_if_stale(c, api_text(body, "delivery"));
+        client_answer_free(&response);
+    }
+    return code;
+}
+
 const struct command_style person_styles[] = {
+    {.operation = "list-persons", .run = list_persons, .print = print_persons},
     {.operation = "build-persons",
      .run = build,
      .help =

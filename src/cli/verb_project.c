@@ -9,9 +9,10 @@
 #include "os/os.h"
 #include "term/pause.h"
 
-#define NAME_WIDTH     35 /* delivery.oldest_pending_received_at */
-#define DELETE_WAIT_S  10
-#define DELETE_POLL_MS 250
+#define NAME_WIDTH            35 /* delivery.oldest_pending_received_at */
+#define DELETE_WAIT_S         60
+#define DELETE_FAILING_WAIT_S 10
+#define DELETE_POLL_MS        250
 
 static struct arg_texts metadata;
 static const struct arg_option options[] = {
@@ -20,10 +21,11 @@ static const struct arg_option options[] = {
      .group = COMMAND_FILE_OPTIONS},
     {0}};
 
-static uint64_t wait_s = DELETE_WAIT_S;
+static uint64_t wait_s = UINT64_MAX; /* not given */
 static const struct arg_option delete_options[] = {
     OPTION_SECONDS("wait", &wait_s, "SECONDS", 0, UINT32_MAX,
-                   "Wait this long, and exit with 1 if the deletion is still pending"),
+                   "Wait this long, and exit with 1 if the deletion is still pending (default 60, "
+                   "or 10 if a step is failing)"),
     {0}};
 
 static void print_capture_settings(struct slice project, int width)
@@ -240,6 +242,21 @@ static void explain_line(struct slice object, const char *before, const char *co
     buf_free(&line);
 }
 
+static void explain_files(struct slice preview)
+{
+    struct slice files = api_text(preview, "files"), local = api_text(preview, "local_files");
+    struct slice bytes = api_text(preview, "local_bytes");
+
+    if (files.len > 0) { /* an earlier release deletes none */
+        output_error("project",
+                     "deletes the names and metadata of its files (%.*s), and their local copies "
+                     "(%.*s, with %.*s bytes) after a check of the destination",
+                     (int)files.len, files.ptr, (int)local.len, local.ptr, (int)bytes.len,
+                     bytes.ptr);
+    }
+    output_error("project", "leaves its files at their destination, and their receipts");
+}
+
 /* Like api_call, but reports no failure. */
 static bool call_quietly(const struct client_target *target, const struct client_request *request,
                          struct client_answer *response)
@@ -275,9 +292,7 @@ static void explain_delete(struct command *c, bool confirmed)
                          (const char *[3]){"clickhouse_url", "clickhouse_database"}, "");
         }
         if (api_text(body, "keeps_files").len > 0) {
-            output_error("project",
-                         "leaves its accepted files at their destination, and their local copies "
-                         "until their retention ends or `tallyman artifact delete` removes them");
+            explain_files(body);
         }
         if (json_member(body, SLICE("exports"), &list) && !command_has(c, "abandon_exports")) {
             for (struct json_iter it = json_iter_array(list); json_next_element(&it, &item);) {
@@ -330,17 +345,25 @@ static int report_pending(struct command *c, const struct client_answer *respons
     return EXIT_FAILED;
 }
 
+static uint64_t patience_s(const struct client_answer *response)
+{
+    bool failing = api_text(buf_slice(&response->body), "last_error").len > 0;
+
+    return wait_s != UINT64_MAX ? wait_s : failing ? DELETE_FAILING_WAIT_S : DELETE_WAIT_S;
+}
+
 /* Waits for the clean-up, which continues on the server in any case. */
 static int run_delete(struct command *c)
 {
-    uint64_t deadline_ns = os_clock_mono_ns() + wait_s * NS_PER_S;
+    uint64_t began_ns = os_clock_mono_ns();
     struct client_answer response;
     int code = command_send(c, &response);
     /* A response may still ask for the decision that the request has just made. */
     bool decides = command_has(c, "reviewed") || command_has(c, "abandon_events") ||
                    command_has(c, "abandon_exports");
 
-    while (code == EXIT_DONE && response.status == 202 && os_clock_mono_ns() < deadline_ns &&
+    while (code == EXIT_DONE && response.status == 202 &&
+           os_clock_mono_ns() - began_ns < patience_s(&response) * NS_PER_S &&
            (decides || !needs_review(&response))) {
         client_answer_free(&response);
         pause_ms(DELETE_POLL_MS);
@@ -366,9 +389,9 @@ const struct command_style project_styles[] = {
              "An empty value restores the default.\n"},
     {"delete-project", .options = delete_options, .run = run_delete, .explain = explain_delete,
      .help = "The project is hidden at once, and the server deletes its data in the background.\n"
-             "Exit code 0 means that its events, persons and keys are gone. Accepted files stay\n"
-             "at their destination, and here until their retention ends or `tallyman artifact\n"
-             "delete` removes them. Only administrators still see their names.\n"},
+             "Exit code 0 means that its events, persons, keys and local files are gone. Files\n"
+             "stay at their destination. A local copy stays, and holds up the deletion, if the\n"
+             "destination's copy is missing or has changed.\n"},
     {"list-projects", .print = list_table, .ignores_other_options = true},
     {"get-project", .print = show_one, .ignores_other_options = true},
     {0}};

@@ -59,7 +59,8 @@
     X(person)             \
     X(wait)               \
     X(pipeline)           \
-    X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) X(console)
+    X(person_erase)       \
+    X(key) X(query) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) X(console)
 
 #define X(name, help) int verb_##name(int argc, char **argv);
 VERBS(X)

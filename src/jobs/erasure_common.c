@@ -6,7 +6,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "events/cleanup/erasure_report.h"
-#include "events/cleanup/replica_wait.h"
+#include "events/clickhouse/script.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 
@@ -27,7 +27,9 @@ int obstacle_after_step(struct obstacle *o, struct job *job, int r, const struct
     struct script *s = job->clickhouse;
     enum hold hold = s->hold;
     bool denied = s->failed && s->result.code == CODE_ACCESS_DENIED;
-    struct slice lag = r < 0 ? replica_wait_summary(e) : SLICE("");
+    const char *laggard = s->laggard != nullptr    ? s->laggard
+                          : s->replicas_unfinished ? ""
+                                                   : nullptr;
 
     script_reset(s, false);
     if (r == 0 || r == ERR_GONE) {
@@ -43,8 +45,8 @@ int obstacle_after_step(struct obstacle *o, struct job *job, int r, const struct
     }
     if (r == ERR_CONFLICT) {
         (void)obstacle_set(o, e->text);
-    } else if (lag.len != 0) {
-        (void)snprintf(o->waiting, sizeof o->waiting, "%.*s", (int)lag.len, lag.ptr);
+    } else if (r < 0 && laggard != nullptr) {
+        (void)snprintf(o->waiting, sizeof o->waiting, "%s" REPLICAS_LAG, laggard);
     } else if (r < 0 && denied) {
         o->blocked = true;
         (void)obstacle_set(o,

@@ -11,17 +11,15 @@
 #include "events/cleanup/deleter.h"
 #include "events/cleanup/erasure_purge.h"
 #include "events/clickhouse/reconcile_request.h"
+#include "jobs/database_scrub.h"
 #include "jobs/erasure_common.h"
 #include "jobs/jobs.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 #include "store/mutations/erasure_pass.h"
-#include "store/projects/project_deletion.h"
 #include "store/replication/takeover.h"
-#include "store/shrink.h"
 
 #define GATHER_NS            (30 * NS_PER_S) /* at most, for erasures that are still being hidden */
-#define FILL_BYTES           (256 << 10)
 #define LIFETIME_POLL_MS_MAX 10000
 #define SUBJECT              "physical pass"
 
@@ -34,7 +32,8 @@ struct passes {
         struct erasure_pass members;
         struct erasure_purge purge;
         uint64_t gathering_since_ns;
-        bool filling, scrubbing;
+        struct database_scrub scrub;
+        bool filling;
     } pass;
     unsigned rollbacks; /* of ClickHouse, which no purge so far has preceded */
     bool resumed;       /* every erasure at ERASURE_LIFETIME has had a scrub by this process */
@@ -50,7 +49,6 @@ struct task {
     struct erasure_steps steps;
     enum erasure_step to;
     int64_t replaced_s, count;
-    enum shrink_scrub scrub;
 };
 
 static int commit(struct task *t, worker_job_fn *change, struct err *e)
@@ -160,47 +158,11 @@ static int await_parts(struct task *t, struct err *e)
     return r != 0 ? r : move_pass(t, ERASURE_FREE_PAGES, e);
 }
 
-/* Takes every free page for zeros. */
-static int fill_job(void *ctx, struct store *s, struct err *e)
-{
-    struct task *t = ctx;
-    int64_t free_pages;
-    int r = db_number(store_db(s), "PRAGMA freelist_count", 0, &free_pages, e);
-
-    if (r != 0 || free_pages == 0) {
-        return r;
-    }
-    r = sql_run(
-        store_db(s),
-        "INSERT INTO erasure_filler SELECT NULL, ?1, zeroblob(?2) WHERE " PROJECT_IS_LIVE("?1"),
-        SQL_ARGS(SQL_INT(t->x.project), SQL_INT(FILL_BYTES)), e);
-    if (r == 0 && sqlite3_changes(store_db(s)) == 0) {
-        return err_set(e, ERR_GONE, "the project was deleted");
-    }
-    r = r != 0 ? r : db_number(store_db(s), "PRAGMA freelist_count", 0, &free_pages, e);
-    return r != 0 || free_pages == 0 ? r : STORE_AGAIN;
-}
-
 static int fill_pages(struct task *t, struct err *e)
 {
     t->all->pass.filling = true;
-    int r = commit(t, fill_job, e);
+    int r = database_scrub_fill(t->job, e);
     return r != 0 ? r : move_pass(t, ERASURE_DATABASE, e);
-}
-
-static int scrub_job(void *ctx, struct store *s, struct err *e)
-{
-    struct task *t = ctx;
-    int r = db_exec(
-        store_db(s),
-        "DELETE FROM erasure_filler WHERE id IN (SELECT id FROM erasure_filler LIMIT 8)", e);
-
-    if (r != 0 || sqlite3_changes(store_db(s)) != 0) {
-        return r != 0 ? r : STORE_AGAIN;
-    }
-    t->scrub = shrink_scrub(s, !t->all->pass.scrubbing);
-    t->all->pass.scrubbing = true;
-    return 0;
 }
 
 /* Each node has its own free pages, so the node that finishes must have filled them itself. */
@@ -211,11 +173,11 @@ static int scrub_database(struct task *t, struct err *e)
     if (takeover_is_clustered() && !p->filling) {
         return move_pass(t, ERASURE_FREE_PAGES, e);
     }
-    int r = worker_commit(t->job->worker, scrub_job, t, e);
-    if (r != 0 || t->scrub < SCRUB_EMPTIED) {
-        return r != 0 ? r : JOB_AGAIN;
+    int r = database_scrub_finish(t->job, &p->scrub, e);
+    if (r != 0) {
+        return r;
     }
-    t->all->rewritten = t->scrub == SCRUB_REWRITTEN;
+    t->all->rewritten = p->scrub.rewritten;
     r = finish_each(t, ERASURE_DATABASE, p->members.project, 1, e);
     r = r != 0 ? r : move_pass(t, ERASURE_LIFETIME, e);
     if (r == 0) {

@@ -20,6 +20,7 @@
 #include "events/table/query_table.h"
 #include "os/os.h"
 #include "pipeline/watch.h"
+#include "store/mutations/user_erasure.h"
 
 #define SECOND      UINT64_C(1000)
 #define HOUR        (3600 * SECOND)
@@ -47,6 +48,19 @@ static int keep_tables(struct job *job, struct err *e)
     return r;
 }
 
+/* An erasure frees space, and waits for its person's tombstone. So that must not wait for space. */
+static int send_persons(struct job *job, struct err *e)
+{
+    const struct erasure_steps awaiting = {ERASURE_TOMBSTONES, ERASURE_TOMBSTONES};
+    struct user_erasure erasure;
+    int r = user_erasure_next(job->db, awaiting, 0, &erasure, e);
+
+    if (erasure.id != 0) {
+        job->clickhouse->use = USE_WRITE;
+    }
+    return r != 0 ? r : person_sender_step(job, e);
+}
+
 static const struct job_kind {
     const char *name; /* of the thread, and in the log; up to 15 bytes */
     job_step_fn *step;
@@ -66,7 +80,7 @@ static const struct job_kind {
     [JOB_MUTATIONS] =
         {"mutations", mutation_sender_step, CLICKHOUSE, USE_WRITE, SECOND, SENDER},
     [JOB_PERSONS] =
-        {"persons", person_sender_step, CLICKHOUSE, USE_WRITE | USE_LAST_SPACE, SECOND,
+        {"persons", send_persons, CLICKHOUSE, USE_WRITE | USE_LAST_SPACE, SECOND,
          SENDER | JOB_AWAITED},
     [JOB_RECONCILE] =
         {"reconcile", reconcile_step, CLICKHOUSE, USE_READ, 10 * SECOND, AWAITED | JOB_CONNECTED},

@@ -9,17 +9,22 @@
 #include "base/problem.h"
 #include "events/cleanup/cleanup.h"
 #include "events/cleanup/deleter.h"
+#include "events/cleanup/erasure_purge.h"
 #include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/readers/readers.h"
 #include "events/schema/persons_schema.h"
 #include "events/table/visits/visit_table.h"
+#include "files/delivery/project_files.h"
 #include "files/ingest/artifact.h"
 #include "files/package/deleted_project.h"
+#include "files/package/file_deletion.h"
+#include "jobs/database_scrub.h"
 #include "jobs/jobs.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "pipeline/export.h"
 #include "store/disk_reserve.h"
+#include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/sql.h"
 
@@ -40,6 +45,15 @@ static const char *const project_tables[] = {EVENT_TABLES, SESSIONS_TABLE, PERSO
                                              PERSON_IDS_TABLE, NULL};
 
 typedef int deletion_job_fn(struct store *s, struct project_deletion *d, struct err *e);
+
+/* The step "remnants" runs for one deletion at a time. Zeros are always correct. */
+struct remnants {
+    int64_t project; /* whose turn it is; EARLIER_DELETIONS; or 0 */
+    enum { REMNANTS_PARTS, REMNANTS_FREE_PAGES, REMNANTS_LOG } stage;
+    struct erasure_purge purge;
+    struct database_scrub scrub;
+};
+constexpr int64_t EARLIER_DELETIONS = -1;
 
 struct task {
     struct job *job;
@@ -83,11 +97,17 @@ static bool has_files(const struct task *t)
     return t->deletion.has_files && t->env->uploads != NULL;
 }
 
+/* The files up to the present cutoff belong to an earlier project of the same name. */
 static int remove_uploads(struct task *t, struct err *e)
 {
-    const struct project_deletion *d = &t->deletion;
+    struct project_deletion *d = &t->deletion;
 
-    return has_files(t) ? artifact_abandon_uploads(t->env->tus, d->project, d->name, e) : 0;
+    if (!has_files(t)) {
+        return 0;
+    }
+    int r =
+        d->files_after < 0 ? 0 : deleted_project_cutoff(t->env->data, d->name, &d->files_after, e);
+    return r != 0 ? r : artifact_abandon_uploads(t->env->tus, d->project, d->name, e);
 }
 
 static int clear_queue(struct task *t, struct err *e)
@@ -253,7 +273,10 @@ static int detach_files(struct task *t, struct err *e)
         return 0;
     }
     int r = deleted_project_check_delivered(t->env->data, t->env->uploads, name, &cutoff, e);
-    r = r != 0 ? r : deleted_project_commit(t->env->data, name, cutoff, e);
+    r = r != 0 ? r : file_removal_remove_parts(t->env->data, name, e);
+    r = r != 0
+            ? r
+            : deleted_project_commit(t->env->data, name, cutoff, t->deletion.files_after >= 0, e);
     r = r != 0 ? r : deleted_project_remove_metadata(t->env->data, t->env->uploads, e);
     /* The files of a new project must be accepted after the cutoff. */
     while (r == 0 && (int64_t)(os_clock_real_ms() / 1000) == cutoff) {
@@ -275,8 +298,85 @@ static int clear_tables(struct task *t, struct err *e)
     return commit(t, project_deletion_clear_tables, e);
 }
 
-/* Add new steps here, before "tables", which removes the project's settings and frees its name.
- * A step returns 0 when it is done, JOB_AGAIN, or an error to show to the administrator. */
+/* The embedded engine's replaced parts, and SQLite's free space. A failure ends the turn. */
+static int remove_remnants_of(struct job *job, int64_t project, struct err *e)
+{
+    struct remnants *m = JOB_STATE(job, struct remnants);
+    const struct clickhouse_options *target = job->env->clickhouse;
+    bool has_parts = project != EARLIER_DELETIONS && target != nullptr && target->embedded;
+    int64_t replaced_s;
+    int r = 0;
+
+    if (m->project != 0 && m->project != project) {
+        return JOB_AGAIN;
+    }
+    m->project = project;
+    if (m->stage == REMNANTS_PARTS) {
+        r = has_parts ? erasure_purge_parts(job, &m->purge, &replaced_s, e) : 0;
+        m->stage += r == 0;
+    }
+    if (m->stage == REMNANTS_FREE_PAGES) {
+        r = database_scrub_fill(job, e);
+        m->stage += r == 0;
+    }
+    r = r != 0 ? r : database_scrub_finish(job, &m->scrub, e);
+    if (r != JOB_AGAIN) {
+        *m = (struct remnants){};
+    }
+    return r;
+}
+
+static int remove_remnants(struct task *t, struct err *e)
+{
+    return remove_remnants_of(t->job, t->deletion.project, e);
+}
+
+/* The delivery process has been removing local copies since the step "files". */
+static int delete_files(struct task *t, struct err *e)
+{
+    const struct project_deletion *d = &t->deletion;
+    const struct project_files files = {t->env->data, d->name, t->env->uploads, d->files_after};
+    struct project_files_left left;
+    struct paused paused = {};
+
+    if (!has_files(t) || d->files_after < 0) {
+        return 0;
+    }
+    int r = project_files_delete(&files, &left, e);
+    if (r != 0 || left.files == 0) {
+        return r;
+    }
+    if (left.files == left.kept && left.unchecked[0] != '\0') {
+        return err_set(e, ERR_CONFLICT,
+                       "local copies that Canner delivered cannot be checked, and are kept: %lld; "
+                       "delete each, such as with `tallyman artifact delete %s`",
+                       (long long)left.kept, left.unchecked);
+    }
+    if (left.files == left.kept) {
+        return err_set(
+            e, ERR_CONFLICT,
+            "local copies not confirmed at the destination are kept: %lld; see `tallyman "
+            "park list --kept`, then resend each with `park retry ID` or remove it with "
+            "`artifact delete ID`",
+            (long long)left.kept);
+    }
+    paused_read(t->env->data, &paused);
+    if (paused.on && left.files == left.local) {
+        return err_set(e, ERR_NOT_READY, "%s", hold_text(HOLD_PAUSED));
+    }
+    return job_waits(t->job, POLL_MS,
+                     "the delivery process deletes the project's files, if `deliver` is on and no "
+                     "backup is running");
+}
+
+static int free_name(struct task *t, struct err *e)
+{
+    return commit(t, project_deletion_finish, e);
+}
+
+/* Add new steps here, before "tables", which removes the project's settings. Those that free much
+ * space come before "remnants", which waits for a running backup. A step returns 0 when it is done,
+ * JOB_AGAIN, or an error to show to the administrator. */
 static const struct {
     const char *name;
     int (*run)(struct task *t, struct err *e);
@@ -289,6 +389,9 @@ static const struct {
     {"files", detach_files},
     {"exports", remove_exports},
     {"tables", clear_tables},
+    {"remnants", remove_remnants},
+    {"local_files", delete_files},
+    {"name", free_name},
     // clang-format on
 };
 #define STEP_COUNT  (sizeof steps / sizeof *steps)
@@ -358,6 +461,27 @@ static int advance(struct task *t, struct err *e)
     }
 }
 
+static int note_scrub_job(void *, struct store *s, struct err *e)
+{
+    return project_deletion_note_scrub(s, e);
+}
+
+/* Releases before 0.12.0 left a deleted project's text in SQLite's free space. */
+static int scrub_after_earlier_deletions(struct job *job, struct err *e)
+{
+    bool due = JOB_STATE(job, struct remnants)->project == EARLIER_DELETIONS;
+    int r = due ? 0 : project_deletion_lacks_scrub(job->db, &due, e);
+
+    if (r != 0 || !due) {
+        return r;
+    }
+    r = remove_remnants_of(job, EARLIER_DELETIONS, e);
+    if (r == JOB_AGAIN) {
+        return job_waits(job, POLL_MS, "the remnants of earlier deletions are being removed");
+    }
+    return r != 0 ? r : worker_commit(job->worker, note_scrub_job, nullptr, e);
+}
+
 int project_cleanup_step(struct job *job, struct err *failure)
 {
     const struct clickhouse_options *target = job->env->clickhouse;
@@ -391,6 +515,11 @@ int project_cleanup_step(struct job *job, struct err *failure)
         failure->code == 0) {
         err_set(failure, e.code, "cannot check the restored projects: %.200s", e.text);
     }
+    int earlier = scrub_after_earlier_deletions(job, &e);
+    if (earlier < 0 && failure->code == 0) {
+        err_set(failure, earlier, "cannot remove what earlier deletions left: %.200s", e.text);
+    }
+    polling = polling || earlier == JOB_AGAIN;
     metric_set(METRIC_PROJECT_DELETIONS, pending);
     if (polling) {
         job->next_ms = MIN(job->next_ms, POLL_MS);

@@ -9,9 +9,9 @@
 #include <sys/param.h>
 
 #include "base/ensure.h"
-#include "events/cleanup/erasure_search.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "jobs/erasure_common.h"
+#include "jobs/erasure_list.h"
 #include "jobs/jobs.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -29,7 +29,8 @@ struct erasures {
 struct task {
     struct job *job;
     struct erasures *all;
-    enum erasure_step step; /* at the start of this round */
+    struct erasure_list *list; /* of this round */
+    enum erasure_step step;    /* at the start of this round */
     struct user_erasure x;
     struct obstacle obstacle;
     worker_job_fn *change; /* gets the task */
@@ -249,8 +250,13 @@ static int find_delivered(struct task *t, struct err *e)
 {
     struct script *s = t->job->clickhouse;
     struct slice project = slice_cstr(t->x.project_name);
-    int r = erasure_find_delivered(s, project, &t->x.after_uuid, &t->page, e);
+    bool found;
+    int r = erasure_list_find(t->list, t->job, &t->x, &t->page, &found, e);
 
+    if (r != 0 || found) {
+        return r;
+    }
+    r = erasure_find_delivered(s, project, &t->x.after_uuid, &t->page, e);
     if (r != 0 || t->page.more) {
         return r;
     }
@@ -359,16 +365,20 @@ int user_erasures_step(struct job *job, struct err *e)
     struct erasures *all = JOB_STATE(job, struct erasures);
     const atomic_bool *cancel = worker_cancel(job->worker);
     struct task *t = calloc(1, sizeof *t);
+    struct erasure_list *list = calloc(1, sizeof *list);
     uint64_t wait_ms = WORKER_IDLE;
     bool is_stalled = false;
 
-    if (t == NULL) {
+    if (t == NULL || list == nullptr) {
+        free(t);
+        free(list);
         return err_set(e, ERR_NO_MEMORY, "out of memory for an erasure");
     }
     for (int64_t after = 0; !atomic_load(cancel); after = t->x.id) {
         memset(t, 0, sizeof *t);
         t->job = job;
         t->all = all;
+        t->list = list;
         if (user_erasure_next(job->db, hiding, after, &t->x, e) != 0 || t->x.id == 0) {
             break;
         }
@@ -378,6 +388,8 @@ int user_erasures_step(struct job *job, struct err *e)
         is_stalled =
             is_stalled || obstacle_report(&t->obstacle, job, "", &t->x, steps[t->step].name);
     }
+    erasure_list_clear(list);
+    free(list);
     free(t);
     job->next_ms = wait_ms;
     if (e->code != 0 && !atomic_load(cancel)) {

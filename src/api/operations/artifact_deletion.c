@@ -128,11 +128,15 @@ static int identify(const struct call *call, struct delivery_artifact *file, str
     return 0;
 }
 
-/* A package that a rebuilt index lists as unbuilt may have a plan, and may have been sent. */
-static bool is_merged(const char *data, const struct deleting *s)
+/* A package that a rebuilt index lists as unbuilt may have a plan, and may have been sent.
+ * A deleted project's file may leave a package of Canner, since nothing else can remove it. */
+static bool is_merged(const char *data, const struct deleting *s,
+                      const struct delivery_artifact *file)
 {
     if (s->info.adopted[0] != '\0') {
-        return json_member(slice_cstr(s->info.adopted), SLICE("offset"), &(struct slice){0});
+        return json_member(slice_cstr(s->info.adopted), SLICE("offset"), &(struct slice){0}) &&
+               deleted_project_check_file(data, file->project, file->accepted_at,
+                                          &(struct err){}) != ERR_NOT_FOUND;
     }
     return strcmp(s->view.packager, DELIVERY_MERGEWARC) == 0 &&
            (s->view.built || package_planned(data, s->view.package_id));
@@ -150,7 +154,7 @@ static int decide(const struct call *call, struct err *e)
     if (r != 0) {
         return r;
     }
-    if (is_merged(call->m->data, s)) {
+    if (is_merged(call->m->data, s, &file)) {
         return err_set(e, ERR_CONFLICT,
                        "the file is part of a merged package, and cannot be deleted from it");
     }

@@ -29,6 +29,7 @@ static void put_erasure(struct buf *b, const struct user_erasure *x)
             : waiting               ? "waiting"
                                     : "running");
     jw_cstr(b, "step", steps[x->step == ERASURE_LIFETIME ? ERASURE_PARTS : x->step]);
+    jw_bool(b, "hidden", x->step > ERASURE_TOMBSTONES);
     jw_bool(b, "whole_person", x->whole);
     jw_bool(b, "physical", x->physical);
     jw_uint(b, "ids", (uint64_t)x->count[ERASED_IDS]);
@@ -229,7 +230,8 @@ static int list_erasures(struct call *call, struct err *e)
     FIELD(ID, "erasure_id", "The erasure's id", .column = "id"),                              \
         FIELD(TEXT, "state", "If blocked, fix the cause and repeat the request",              \
               .choices = states),                                                             \
-        FIELD(TEXT, "step", "The user is hidden from replaced_rows on", .choices = steps),    \
+        FIELD(TEXT, "step", "The step in progress", .choices = steps),                        \
+        FIELD(BOOL, "hidden", "Whether no request or query returns the user any more"),       \
         FIELD(BOOL, "whole_person", "False if it erases one distinct id", .column = "whole"), \
         FIELD(BOOL, "physical", "Whether it removes the bytes too"),                          \
         FIELD(INT, "ids", "Distinct ids that it searches for"),                               \

@@ -30,7 +30,6 @@ const TONES = {
   blocked: 'bad',
 };
 
-const HIDDEN_STEPS = ['replaced_rows', 'replaced_parts', 'free_pages', 'database', 'done'];
 const POLL_MS = 1000;
 
 /** @param {string} project */
@@ -51,7 +50,7 @@ const stateBadge = ({ state }) => badge(words(state), TONES[state]);
  */
 async function announceOnceHidden(path) {
   const erasure = await api(path).catch(() => null);
-  if (erasure && HIDDEN_STEPS.includes(erasure.step)) announceChange('erasure');
+  if (erasure?.hidden) announceChange('erasure');
   else if (localStorage.getItem(TOKEN_KEY)) setTimeout(announceOnceHidden, POLL_MS, path);
 }
 
@@ -103,7 +102,7 @@ export const erasureReport = (signal, project, id) =>
       { title: `Erasure ${erasure.erasure_id}`, actions: stateBadge(erasure) },
       div(
         'padded',
-        HIDDEN_STEPS.includes(erasure.step) && h('p', { role: 'status' }, outcome(erasure)),
+        erasure.hidden && h('p', { role: 'status' }, outcome(erasure)),
         facts({
           Step: erasure.state !== 'done' && words(erasure.step),
           'Waiting for': erasure.waiting_for,

@@ -6,9 +6,9 @@
 #include <stdio.h>
 #include <sys/param.h>
 
-#include "base/text.h"
 #include "events/cleanup/deleter.h"
 #include "events/engine/cold.h"
+#include "events/engine/files.h"
 #include "events/parts/guard.h"
 #include "events/parts/parts.h"
 #include "events/schema/persons_schema.h"
@@ -17,6 +17,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "os/tree.h"
+#include "store/disk_reserve.h"
 
 #define UUIDS_PER_STATEMENT "4000"
 #define HAS_CONTENT         "(is_deleted = 0 OR distinct_id != '' OR original != '')"
@@ -84,15 +85,33 @@ static int merge(struct script *s, const char *table, struct err *e)
     return script_error(s, "cannot merge the person tables: ", e);
 }
 
-/* With a cold tier, any mutation copies every part. A merge of one day leaves only the tombstones,
- * and touches no other day. The deleter then finds nothing, or removes what a merge could not. It
- * leaves the rows under later tombstones to their own pass. */
+/* The merged part must also be small enough for a deletion on a full disk. Parts in the cold tier
+ * need no local space. */
+static bool merge_fits(const char *data, const struct buf *parts, const char *day)
+{
+    struct os_disk disk;
+    uint64_t bytes = 0;
+
+    FOR_EACH_PART (part, parts) {
+        if (part->place == PLACE_LOCAL && strcmp(part->partition, day) == 0 &&
+            part_is_active(parts, part)) {
+            bytes += part_bytes(data, part);
+        }
+    }
+    return bytes == 0 || (os_disk(data, &disk) == 0 && bytes <= disk.bytes / PARTS_PER_DISK &&
+                          disk_reserve_check(data, bytes, "a merge", &(struct err){}) == 0);
+}
+
+/* The deleter rewrites a day for each statement, and with a cold tier it copies every part. One
+ * merge of a day leaves only the tombstones, and touches no other day. The deleter then finds
+ * nothing, or removes what a merge could not. It leaves the rows under later tombstones to their
+ * own pass. */
 static int merge_days(struct search *search, struct err *e)
 {
     struct script *s = search->job->clickhouse;
-    struct buf days = {0};
+    struct buf days = {0}, parts = {};
 
-    if (!s->target->embedded || os_is_missing(search->job->env->data, "engine/" COLD_ID_FILE)) {
+    if (!s->target->embedded) {
         return 0;
     }
     int64_t revision = script_count(s,
@@ -107,16 +126,22 @@ static int merge_days(struct search *search, struct err *e)
                " WHERE %s AND is_deleted = 1) SETTINGS final = 0",
                project, project);
     script_take_output(s, &days);
+    int r = parts_list(search->job->env->data, ENGINE_EVENTS, &parts, e);
     s->timeout_ms = SCRIPT_SLOW_MS;
-    for (struct slice rows = buf_slice(&days), row; statement_next_row(&rows, &row);) {
-        script_run(s,
-                   "OPTIMIZE TABLE " TABLE_NAME
-                   " PARTITION ID '%lld' FINAL SETTINGS optimize_skip_merged_partitions = 0",
-                   (long long)statement_number(row, "day"));
+    for (struct slice rows = buf_slice(&days), row; r == 0 && statement_next_row(&rows, &row);) {
+        const char *day = NUMBER_TEXT(statement_number(row, "day"));
+
+        if (merge_fits(search->job->env->data, &parts, day)) {
+            script_run(s,
+                       "OPTIMIZE TABLE " TABLE_NAME
+                       " PARTITION ID '%s' FINAL SETTINGS optimize_skip_merged_partitions = 0",
+                       day);
+        }
     }
     s->timeout_ms = 0;
     buf_free(&days);
-    return script_error(s, "cannot merge the days with deleted events: ", e);
+    buf_free(&parts);
+    return r != 0 ? r : script_error(s, "cannot merge the days with deleted events: ", e);
 }
 
 static int delete_events(struct search *search, struct err *e)
@@ -159,8 +184,7 @@ static int merge_persons(struct search *search, struct err *e)
 /* The deleter paces its own attempts, and leaves no failed script behind. */
 static bool awaited_replica(const struct script *s)
 {
-    return s->failed && (s->result.code == CODE_UNFINISHED ||
-                         text_has(slice_cstr(s->result.text), REPLICAS_UNFINISHED));
+    return s->failed && (s->result.code == CODE_UNFINISHED || s->replicas_unfinished);
 }
 
 int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct user_erasure *x,

@@ -10,8 +10,9 @@
 /* Kept between calls, for one pass. Starting again from zeros is always correct. */
 struct erasure_purge {
     int64_t began_ms;
-    int64_t merged_revision; /* with a cold tier: the latest tombstone when its days were merged */
-    size_t stage;            /* of erasure_purge_rows */
+    int64_t
+        merged_revision; /* in the embedded engine: the latest tombstone when days were merged */
+    size_t stage;        /* of erasure_purge_rows */
     struct replica_wait wait;
     bool listed; /* job->kept holds the replaced parts of the embedded engine */
 };

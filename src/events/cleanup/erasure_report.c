@@ -43,6 +43,11 @@ static void put_erased(const struct erasure_report *report, struct buf *out)
         put_place(out, "cold_tier", state, UNCOUNTED,
                   "counted with the events table; a versioned bucket keeps old objects");
     }
+    if (report->target->embedded &&
+        !os_is_missing(report->target->data, "engine/" COLD_LEFTOVERS_FILE)) {
+        put_place(out, "cold_leftovers", "kept", UNCOUNTED,
+                  "a crash interrupted a move or merge, which may have left objects in the bucket");
+    }
     put_place(out, "profiles", state, x->count[ERASED_PROFILES], "in SQLite and the person tables");
     put_place(out, "refused_merges", state, x->count[ERASED_REFUSALS], "entries of that list");
     put_place(out, "webhook_held", state, x->count[ERASED_HELD], "copies held for webhooks");
@@ -69,6 +74,27 @@ static int put_detached(const struct erasure_report *report, struct buf *out, st
     return r;
 }
 
+/* A remnant lies in a page of the table that held the row. The queue's pages do not last, and an
+ * erased person keeps a row. So a project that has none of these rows has no remnant either. */
+static int put_fragments(const struct erasure_report *report, struct buf *out, struct err *e)
+{
+    int64_t possible = 0;
+    int r = sql_numbers(
+        report->db,
+        "SELECT EXISTS(SELECT 1 FROM person_ids WHERE project = ?1)"
+        " OR EXISTS(SELECT 1 FROM person_backlog) OR EXISTS(SELECT 1 FROM rejected)"
+        " OR EXISTS(SELECT 1 FROM delivery_quarantine)"
+        " OR EXISTS(SELECT 1 FROM events_held) OR EXISTS(SELECT 1 FROM mutation_outbox)",
+        SQL_ARGS(SQL_INT(report->erasure->project)), &possible, e);
+
+    if (possible != 0) {
+        put_place(out, "sqlite_fragments", "kept", UNCOUNTED,
+                  "rarely, a page in use holds a remnant of a moved row, which no new backup "
+                  "copies; to remove it, stop the server and run VACUUM on the file");
+    }
+    return r;
+}
+
 static int put_bytes(const struct erasure_report *report, struct buf *out, struct err *e)
 {
     const struct clickhouse_options *target = report->target;
@@ -80,10 +106,9 @@ static int put_bytes(const struct erasure_report *report, struct buf *out, struc
     put_place(out, "sqlite_free_space", physical ? "removed" : "kept", UNCOUNTED,
               physical ? "free pages were overwritten, and the write-ahead log was emptied"
                        : "free pages and the write-ahead log; a physical erasure clears them");
-    if (physical && !report->rewritten) {
-        put_place(out, "sqlite_fragments", "kept", UNCOUNTED,
-                  "pages in use can hold remnants of moved rows, and the file is too large to "
-                  "rewrite while serving; stop the server and run VACUUM on it");
+    int r = physical && !report->rewritten ? put_fragments(report, out, e) : 0;
+    if (r != 0) {
+        return r;
     }
     for (const struct query_table *t = target->query_table; t != NULL; t = t->next) {
         if (keeps_leftover(t)) {

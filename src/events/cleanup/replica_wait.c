@@ -61,15 +61,16 @@ static bool find_laggard(struct replica_wait *w, const struct script *s, unsigne
     return laggard[0] != '\0';
 }
 
-static int describe(const struct replica_wait *w, struct err *e)
+static int describe(const struct replica_wait *w, struct script *s, struct err *e)
 {
+    s->laggard = w->laggard;
     return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s" REPLICAS_UNFINISHED "%s", w->laggard, w->cause);
 }
 
-int replica_wait_begin(struct replica_wait *w, const struct script *s, bool withdraw, struct err *e)
+int replica_wait_begin(struct replica_wait *w, struct script *s, bool withdraw, struct err *e)
 {
     if (os_clock_mono_ns() < w->next_attempt_ns) {
-        return describe(w, e);
+        return describe(w, s, e);
     }
     /* If this fails, the pause still keeps the attempts few. */
     for (unsigned i = 0; withdraw && w->failing_since_ns != 0 && i < shard_count(s->target); i++) {
@@ -98,14 +99,5 @@ int replica_wait_fail(struct replica_wait *w, struct script *s, struct err *e)
     for (unsigned i = 0; i < shard_count(s->target) && !find_laggard(w, s, i);) {
         i++;
     }
-    return describe(w, e);
-}
-
-struct slice replica_wait_summary(const struct err *e)
-{
-    const char *unfinished = strstr(e->text, REPLICAS_UNFINISHED);
-
-    return unfinished == NULL
-               ? SLICE("")
-               : slice_of(e->text, (size_t)(unfinished - e->text) + strcspn(unfinished, ";"));
+    return describe(w, s, e);
 }

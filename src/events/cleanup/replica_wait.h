@@ -15,11 +15,9 @@ struct replica_wait {
 
 /* Returns 0 if an attempt may begin, and the last one's error during the pause. With `withdraw`,
  * it first kills the earlier attempts, which must have been mutations that match no row. */
-int replica_wait_begin(struct replica_wait *w, const struct script *s, bool withdraw,
+int replica_wait_begin(struct replica_wait *w, struct script *s, bool withdraw,
                        struct err *e) MUST_CHECK;
 /* Call after the script has failed in an attempt, with its error. Returns the error to report. */
 int replica_wait_fail(struct replica_wait *w, struct script *s, struct err *e) MUST_CHECK;
-/* The part of such an error that any project may read. Empty for other errors. */
-struct slice replica_wait_summary(const struct err *e);
 
 #endif

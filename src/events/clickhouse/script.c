@@ -379,7 +379,7 @@ void script_fail(struct script *s, const char *text)
 
 void script_recover(struct script *s)
 {
-    s->failed = s->unreachable = false;
+    s->failed = s->unreachable = s->replicas_unfinished = false;
     s->hold = HOLD_NONE;
 }
 
@@ -487,6 +487,7 @@ void script_await_replicas(struct script *s, const char *table)
     if (s->failed && s->result.verdict == SINK_UNKNOWN && s->hold == HOLD_NONE) {
         script_recover(s);
         script_fail(s, REPLICAS_UNFINISHED);
+        s->replicas_unfinished = true;
     }
 }
 

@@ -18,9 +18,10 @@
 
 #define SCRIPT_SLOW_MS 3600000u
 /* After a replica has died during an insert, the others' mutations can wait for its part. */
-#define REPLICAS_UNFINISHED                                                                  \
-    "not every replica has finished deleting; see system.mutations on each, and run SYSTEM " \
-    "RESTART REPLICA if it waits for a part that none has"
+#define REPLICAS_LAG "not every replica has finished deleting"
+#define REPLICAS_UNFINISHED                                                                    \
+    REPLICAS_LAG "; see system.mutations on each, and run SYSTEM RESTART REPLICA if it waits " \
+                 "for a part that none has"
 
 /* ClickHouse compiles an expression that it has seen three times, which takes longer than most
  * statements of a job. */
@@ -56,6 +57,8 @@ struct script {
     bool failed;
     bool unreachable;          /* a statement failed without an error code from ClickHouse */
     enum hold hold;            /* if that is the reason */
+    bool replicas_unfinished;  /* or script_await_replicas has given up */
+    const char *laggard;       /* set with an error of replica_wait.h; borrowed, and may be "" */
     struct sink_result result; /* its text holds no row data, but can name paths and URLs */
 
     struct clickhouse *connection;

@@ -270,11 +270,47 @@ static int check_home(struct err *e)
                    "; otherwise restore a backup instead");
 }
 
+static int is_any_name(void *, const char *)
+{
+    return 1;
+}
+
+/* Returns 1 if there is a temporary part at or below this name. */
+static int find_temporary_part(void *dir, const char *name)
+{
+    char path[OS_PATH_BYTES];
+
+    if (slice_starts(slice_cstr(name), SLICE("tmp_"))) {
+        return 1;
+    }
+    if (strchr(name, '_') != nullptr /* a part */ || strcmp(name, "detached") == 0 ||
+        path_join(path, dir, name, &(struct err){}) != 0) {
+        return 0;
+    }
+    return os_list(path, strcmp(name, "moving") == 0 ? is_any_name : find_temporary_part, path) > 0;
+}
+
+/* An object is written before the pointer file that names it. So if the last engine left a part
+ * unfinished, the bucket may have objects that nothing deletes. The library is about to remove
+ * that part, and an erasure's report needs to know. */
+static int note_leftovers(struct err *e)
+{
+    char pointers[] = POINTERS;
+
+    if (os_list(pointers, find_temporary_part, pointers) <= 0) {
+        return 0;
+    }
+    log_line(LOG_WARN, "engine",
+             "an interrupted move or merge may have left objects in the cold tier's bucket");
+    return os_replace_in("..", COLD_LEFTOVERS_FILE, SLICE(""), e);
+}
+
 static int prepare_used(struct cold *c, struct err *e)
 {
     struct err why = {0};
     int r = check_home(e);
 
+    r = r != 0 ? r : note_leftovers(e);
     if (r != 0) {
         return r;
     }

@@ -9,11 +9,12 @@
 #include "os/os.h"
 
 /* In the engine's directory, and in no backup. */
-#define COLD_ID_FILE    "cold-id"               /* exists before any part moves */
-#define COLD_ERROR_FILE "cold-error"            /* why the tier does not work */
-#define COLD_URL_FILE   "cold-url"              /* where the marker was last seen */
-#define COLD_BACKUP_DIR "cold-backup"           /* where BACKUP may write */
-#define COLD_CACHE_DIR  "cold-cache"            /* what a start needs during an outage */
+#define COLD_ID_FILE        "cold-id"        /* exists before any part moves */
+#define COLD_ERROR_FILE     "cold-error"     /* why the tier does not work */
+#define COLD_URL_FILE       "cold-url"       /* where the marker was last seen */
+#define COLD_LEFTOVERS_FILE "cold-leftovers" /* a crash may have left objects that no part names */
+#define COLD_BACKUP_DIR     "cold-backup"    /* where BACKUP may write */
+#define COLD_CACHE_DIR      "cold-cache"     /* what a start needs during an outage */
 #define COLD_TABLES_DIR "data/disks/cold/store" /* pointer files; exists once a table is tiered */
 
 /* What the tier adds to the table's definition, as ClickHouse prints it. */

@@ -221,14 +221,13 @@ static int remove_empty_definitions(const char *dir, struct err *e)
     return r != 0 ? err_os(e, r, "check the definitions in", dir) : 0;
 }
 
-/* ClickHouse rewrites a part for a deletion only if 110% of its size is free, and the disk reserve
- * (store/disk_reserve.c) keeps a 16th of the disk for that. */
 static uint64_t part_bytes_max(const char *dir)
 {
     struct os_disk disk;
     bool known = os_disk(dir, &disk) == 0 && disk.bytes != 0;
 
-    return known && disk.bytes / 20 < PART_BYTES_MAX ? disk.bytes / 20 : PART_BYTES_MAX;
+    return known && disk.bytes / PARTS_PER_DISK < PART_BYTES_MAX ? disk.bytes / PARTS_PER_DISK
+                                                                 : PART_BYTES_MAX;
 }
 
 /* part_sync.h is known to work with this version of the library. */

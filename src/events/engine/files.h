@@ -10,6 +10,11 @@
 #include "base/slice.h"
 #include "events/engine/budget.h"
 
+/* ClickHouse rewrites a part for a deletion only if 110% of its size is free, and the disk reserve
+ * (store/disk_reserve.c) keeps a 16th of the disk for that. So no part may be larger than this
+ * share of the disk. */
+#define PARTS_PER_DISK 20
+
 /* Makes DIR and what is in it, and makes DIR/empty the working directory. ERR_IO, ERR_NO_SPACE, or
  * ERR_REFUSED when a directory lies in DIR/empty (files there are removed). */
 int files_prepare(const char *dir, const struct budget *budget, struct err *e) MUST_CHECK;

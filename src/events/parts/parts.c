@@ -204,6 +204,32 @@ int64_t part_rows(const char *data, const struct part *p)
     return rows;
 }
 
+struct size_sum {
+    char dir[OS_PATH_BYTES];
+    uint64_t bytes;
+};
+
+static int add_size(void *ctx, const char *name)
+{
+    struct size_sum *sum = ctx;
+    char path[OS_PATH_BYTES];
+    struct os_stat file;
+
+    if (path_join(path, sum->dir, name, &(struct err){}) == 0 && os_stat(path, &file) == 0) {
+        sum->bytes += file.size;
+    }
+    return 0;
+}
+
+uint64_t part_bytes(const char *data, const struct part *p)
+{
+    struct size_sum sum = {};
+
+    part_path(sum.dir, data, p);
+    (void)os_list(sum.dir, add_size, &sum);
+    return sum.bytes;
+}
+
 uint64_t part_fingerprint(const char *data, const struct part *p)
 {
     struct buf text = {0};

@@ -82,6 +82,8 @@ int parts_list(const char *data, enum engine_table table, struct buf *out,
                struct err *e) MUST_CHECK;
 /* The number of rows, or -1 if it is unknown. */
 int64_t part_rows(const char *data, const struct part *p);
+/* The size of its files, of those that can be read. */
+uint64_t part_bytes(const char *data, const struct part *p);
 uint64_t part_fingerprint(const char *data, const struct part *p);
 int part_remove(const char *data, const struct part *p, struct err *e) MUST_CHECK;
 /* Compares the part's day or month with the one that has this time, as strcmp does. */

@@ -34,7 +34,8 @@ static int add_to_checksum(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return 0;
 }
 
-/* Starts a pass over all projects, and one over waiting packages, if a setting has changed. */
+/* Starts a pass over all projects, and one over the waiting packages, if any setting has changed or
+ * a deletion may have ended a retention. */
 static int poll_settings(struct deliver *d, struct err *e)
 {
     struct deliver_retention *state = &d->retention;
@@ -45,6 +46,9 @@ static int poll_settings(struct deliver *d, struct err *e)
     if (r == 0 && store != NULL) {
         r = sql_each(store, "SELECT * FROM artifact_projects ORDER BY project", NULL,
                      add_to_checksum, &checksum, e);
+        r = r != 0 ? r
+                   : sql_each(store, "SELECT step FROM project_deletions WHERE finished_ms IS NULL",
+                              nullptr, add_to_checksum, &checksum, e);
     }
     sqlite3_close(store);
     if (r != 0 || (state->current && checksum == state->settings)) {

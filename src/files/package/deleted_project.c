@@ -68,7 +68,8 @@ bool deleted_project_hides_file(const char *data, const char *name, int64_t acce
     return deleted_project_check_file(data, name, accepted_at, &(struct err){0}) != 0;
 }
 
-int deleted_project_commit(const char *data, const char *name, int64_t cutoff, struct err *e)
+int deleted_project_commit(const char *data, const char *name, int64_t cutoff, bool ends_retention,
+                           struct err *e)
 {
     char folder[PATH_BYTES], temporary[PATH_BYTES], path[PATH_BYTES], text[CUTOFF_BYTES];
 
@@ -78,7 +79,8 @@ int deleted_project_commit(const char *data, const char *name, int64_t cutoff, s
     (void)snprintf(text, sizeof text, "%lld\n", (long long)cutoff);
     int r = os_mkdir_exist_ok(folder, UPLOAD_DIR_MODE);
     r = r != 0 ? r : os_sync_dir(data);
-    r = r != 0 ? err_os(e, r, "create", folder) : retention_record_deletion(data, name, cutoff, e);
+    r = r != 0 ? err_os(e, r, "create", folder)
+               : retention_record_deletion(data, name, cutoff, ends_retention, e);
     return r != 0 ? r : upload_commit_file(temporary, path, folder, slice_cstr(text), e);
 }
 

@@ -27,7 +27,7 @@ bool deleted_project_hides_file(const char *data, const char *name, int64_t acce
 int deleted_project_check_delivered(const char *data, struct uploads *uploads, const char *name,
                                     int64_t *cutoff, struct err *e) MUST_CHECK;
 /* Durable when it returns. */
-int deleted_project_commit(const char *data, const char *name, int64_t cutoff,
+int deleted_project_commit(const char *data, const char *name, int64_t cutoff, bool ends_retention,
                            struct err *e) MUST_CHECK;
 
 /* For the files of all deleted projects, removes proofs/ID.info, which only webhooks read, and the

@@ -44,7 +44,7 @@ static bool read_number(struct slice object, const char *name, uint64_t *out)
 int file_deletion_parse(struct slice marker, const char *object_id, struct file_deletion *out,
                         struct err *e)
 {
-    struct slice withheld;
+    struct slice withheld, with_project;
 
     *out = (struct file_deletion){0};
     if (marker.len == 0) {
@@ -65,6 +65,7 @@ int file_deletion_parse(struct slice marker, const char *object_id, struct file_
                        object_id);
     }
     out->receipt_withheld = !slice_eq(withheld, SLICE("false"));
+    out->with_project = json_member(marker, SLICE("with_project"), &with_project);
     return 0;
 }
 
@@ -101,6 +102,9 @@ int file_deletion_commit(const char *data, const struct file_deletion *deletion,
     jw_uint(&text, "accepted_at", deletion->accepted_at);
     jw_uint(&text, "deleted_ms", deletion->deleted_ms);
     jw_bool(&text, "receipt_withheld", deletion->receipt_withheld);
+    if (deletion->with_project) {
+        jw_bool(&text, "with_project", true);
+    }
     jw_end_object(&text);
     int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a deletion")
                         : given_up_write(data, deletion->object_id, buf_slice(&text), e);

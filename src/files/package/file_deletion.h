@@ -16,6 +16,7 @@ struct file_deletion {
     char package_id[DELIVERY_PACKAGE_LEN + 1]; /* of its identity package, built or not */
     uint64_t accepted_at, deleted_ms;
     bool receipt_withheld; /* the receipt awaited a verification that will never come */
+    bool with_project;     /* its project's deletion did it, so a restore does not repeat it */
 };
 
 /* Whether the file has a deletion's marker, even a damaged one. */
@@ -45,6 +46,9 @@ int file_removal_resume(const char *data, const struct file_deletion *deletion,
                         struct err *e) MUST_CHECK;
 /* The same for every intact marker. */
 int file_removal_resume_all(const char *data, struct err *e) MUST_CHECK;
+/* Durably removes the parts from which a project's files were concatenated. A part need not name
+ * its project, so call this while the files still have their metadata. */
+int file_removal_remove_parts(const char *data, const char *project, struct err *e) MUST_CHECK;
 /* Durably removes the file's data outside the databases. Returns ERR_NOT_READY if a large file has
  * not been freed by until_ns. The caller holds ledger_lock exclusively. */
 int file_removal_run(const char *data, const struct file_deletion *deletion, uint64_t until_ns,

@@ -91,9 +91,9 @@ static int remove_part(const char *data, const char *id, uint64_t until_ns, stru
     return r != 0 ? r : remove_file(path_of(path, data, "uploads", id, ""), until_ns, e);
 }
 
-/* If FOLDER/ID.info is damaged, the parts stay until they expire. */
+/* If FOLDER/ID.info is damaged, the parts stay until they expire. `project` is NULL for any. */
 static int remove_parts(const char *data, const char *folder, const char *object_id,
-                        uint64_t until_ns, struct err *e)
+                        const char *project, uint64_t until_ns, struct err *e)
 {
     char path[PACKAGE_PATH_BYTES];
     struct upload_info info;
@@ -105,7 +105,8 @@ static int remove_parts(const char *data, const char *folder, const char *object
         r = upload_info_parse(buf_slice(&json), &info, e);
         buf_free(&json);
     }
-    if (r != 0 || info.parts.count == 0) {
+    if (r != 0 || info.parts.count == 0 ||
+        (project != nullptr && strcmp(info.project, project) != 0)) {
         return r == ERR_NOT_FOUND || r == ERR_CORRUPT ? 0 : r;
     }
     for (unsigned i = 0; r == 0 && i < info.parts.count; i++) {
@@ -124,8 +125,8 @@ int file_removal_run(const char *data, const struct file_deletion *deletion, uin
     /* The server may have been killed before it synced the marker. */
     int r = sync_folder(data, GIVEN_UP_FOLDER, e);
 
-    r = r != 0 ? r : remove_parts(data, "uploads", deletion->object_id, until_ns, e);
-    r = r != 0 ? r : remove_parts(data, PROOF_FOLDER, deletion->object_id, until_ns, e);
+    r = r != 0 ? r : remove_parts(data, "uploads", deletion->object_id, nullptr, until_ns, e);
+    r = r != 0 ? r : remove_parts(data, PROOF_FOLDER, deletion->object_id, nullptr, until_ns, e);
     for (size_t i = 0; r == 0 && i < PLACES; i++) {
         r = remove_file(path_at(path, data, &places[i], deletion), until_ns, e);
         if (r == 0 && (i + 1 == PLACES || strcmp(places[i].folder, places[i + 1].folder) != 0)) {
@@ -133,6 +134,40 @@ int file_removal_run(const char *data, const struct file_deletion *deletion, uin
         }
     }
     return r;
+}
+
+struct project_parts {
+    const char *data, *project, *folder;
+    struct err *e;
+};
+
+static int remove_parts_of_entry(void *ctx, const char *name)
+{
+    const struct project_parts *p = ctx;
+    char id[UPLOAD_ID_LEN + 1] = "";
+
+    if (strlen(name) <= UPLOAD_ID_LEN || strcmp(name + UPLOAD_ID_LEN, ".info") != 0) {
+        return 0;
+    }
+    memcpy(id, name, UPLOAD_ID_LEN);
+    return remove_parts(p->data, p->folder, id, p->project, UINT64_MAX, p->e) != 0;
+}
+
+/* A purge moves the metadata from the first folder to the second. */
+int file_removal_remove_parts(const char *data, const char *project, struct err *e)
+{
+    static const char *const folders[] = {"uploads", PROOF_FOLDER};
+    char path[PACKAGE_PATH_BYTES];
+
+    for (size_t i = 0; i < sizeof folders / sizeof *folders; i++) {
+        package_path(path, data, folders[i]);
+        int r = os_list(path, remove_parts_of_entry,
+                        &(struct project_parts){data, project, folders[i], e});
+        if (r != 0 && r != -ENOENT) {
+            return r > 0 ? e->code : err_os(e, r, "list", path);
+        }
+    }
+    return 0;
 }
 
 /* ---- resuming ---- */

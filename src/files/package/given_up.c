@@ -116,6 +116,47 @@ static int forget_activity(struct delivery_index *ix, const char *package_id, st
     return r != 0 ? r : db_exec(ix->db, "DELETE FROM holds", e);
 }
 
+struct members {
+    const char *data;
+    bool are_deleted;
+};
+
+static int check_deleted(void *ctx, struct sqlite3_stmt *row, struct err *)
+{
+    struct members *members = ctx;
+    char object_id[UPLOAD_ID_LEN + 1];
+
+    delivery_reader_take(object_id, sizeof object_id, db_column(row, 0));
+    members->are_deleted = file_is_deleted(members->data, object_id);
+    return !members->are_deleted;
+}
+
+/* Only a project's deletion deletes the files of a verified merged package: all of them. */
+static int remove_if_all_deleted(struct delivery_index *ix, const char *data,
+                                 const char *package_id, struct err *e)
+{
+    struct members members = {.data = data};
+    char sql[1024];
+    int r = sql_each(ix->db, "SELECT object_id FROM package_members WHERE package_id = ?1",
+                     SQL_ARGS(SQL_TEXT(slice_cstr(package_id))), check_deleted, &members, e);
+
+    if (r != 0 || !members.are_deleted) {
+        return r;
+    }
+    sqlite3_snprintf((int)sizeof sql, sql,
+                     "BEGIN IMMEDIATE; DELETE FROM deliveries WHERE package_id = %Q;"
+                     " DELETE FROM artifacts WHERE object_id IN"
+                     " (SELECT object_id FROM package_members WHERE package_id = %Q);"
+                     " DELETE FROM package_members WHERE package_id = %Q;"
+                     " DELETE FROM packages WHERE package_id = %Q; COMMIT",
+                     package_id, package_id, package_id, package_id);
+    r = db_exec(ix->db, sql, e);
+    if (r < 0) {
+        delivery_index_undo(ix);
+    }
+    return r != 0 ? r : forget_activity(ix, package_id, e);
+}
+
 static int remove_member(struct delivery_index *ix, const char *data, const char *object_id,
                          bool caller_has_package, struct err *e)
 {
@@ -132,7 +173,7 @@ static int remove_member(struct delivery_index *ix, const char *data, const char
     bool deleted_alone = packaged && !m.merged && file_is_deleted(data, object_id);
 
     if (r != 0 || (m.verified && !deleted_alone)) {
-        return r;
+        return r != 0 ? r : remove_if_all_deleted(ix, data, m.package_id, e);
     }
     if (packaged && !caller_has_package && index_in_progress(ix, m.package_id)) {
         return err_set(e, ERR_NOT_READY, "its package is in progress");

@@ -26,7 +26,8 @@ int given_up_write(const char *data, const char *object_id, struct slice content
 int given_up_commit(const char *data, const char *object_id, struct err *e) MUST_CHECK;
 /* For the owner of the index: removes the file from it, unless its delivery is verified. The other
  * members of its package wait for a new one. ERR_NOT_READY while a worker has the package.
- * A deleted file that is not merged is removed in any state, and its package's files stay. */
+ * A deleted file that is not merged is removed in any state, and its package's files stay. So is a
+ * verified merged package whose members were all deleted. */
 int given_up_remove(struct delivery_index *ix, const char *data, const char *object_id,
                     struct err *e) MUST_CHECK;
 /* Call before a transfer begins. If a member of the package was deleted, this removes

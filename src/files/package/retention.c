@@ -120,7 +120,8 @@ static void put_line(struct buf *text, const int64_t line[COLUMNS], int64_t cuto
     }
 }
 
-int retention_record_deletion(const char *data, const char *project, int64_t cutoff, struct err *e)
+int retention_record_deletion(const char *data, const char *project, int64_t cutoff, bool ends,
+                              struct err *e)
 {
     char folder[OS_PATH_BYTES], temporary[OS_PATH_BYTES], path[OS_PATH_BYTES];
     struct retention_rules rules = {0};
@@ -130,9 +131,13 @@ int retention_record_deletion(const char *data, const char *project, int64_t cut
     int r = read_current(&sinks, project, &rules.current, e);
 
     (void)artifact_sinks_close(&sinks, 0);
-    if (r == ERR_CORRUPT) { /* damaged settings do not prevent the deletion; the files stay */
+    if (r == ERR_CORRUPT) { /* damaged settings do not prevent the deletion */
         rules.current = (struct retention_policy){.known = true};
         r = 0;
+    }
+    if (ends) {
+        rules.current = (struct retention_policy){
+            .known = true, .retroactive = true, .consumers_remove = p->consumers_remove, .ms = 1};
     }
     r = r != 0 ? r : read_deleted(data, project, &rules, e);
     struct slice earlier = buf_slice(&rules.deleted);

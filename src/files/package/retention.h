@@ -4,8 +4,8 @@
  * to new packages, so a value stored by it is not retroactive: until it is set again, a package
  * keeps the longer of that value and the one in its plan. An upgrade therefore deletes nothing.
  *
- * A deleted project's last settings stay in force for its files. They are kept in
- * DATA/deleted-projects/NAME.retention, one line for each deletion. All calls block. */
+ * A project's deletion ends its retention. Before version 0.12.0, its last settings stayed in force
+ * instead. DATA/deleted-projects/NAME.retention has a line for each deletion. All calls block. */
 #ifndef FILES_PACKAGE_RETENTION_H
 #define FILES_PACKAGE_RETENTION_H
 
@@ -43,8 +43,9 @@ int64_t retention_effective_ms(const struct retention_policy *policy, int64_t pl
 /* Its end in Unix milliseconds, or RETENTION_NEVER. */
 int64_t retention_end_ms(int64_t verified_at, int64_t retention_ms);
 
-/* Durably records the settings of a project that is being deleted, for files up to `cutoff`. */
-int retention_record_deletion(const char *data, const char *project, int64_t cutoff,
+/* Durably records the settings of a project that is being deleted, for files up to `cutoff`. With
+ * `ends`, their retention is over. */
+int retention_record_deletion(const char *data, const char *project, int64_t cutoff, bool ends,
                               struct err *e) MUST_CHECK;
 /* ERR_CORRUPT if that record is damaged. */
 int retention_check_record(const char *data, const char *project, struct err *e) MUST_CHECK;

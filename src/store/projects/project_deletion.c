@@ -1,5 +1,8 @@
 /* Rows are removed in slices, so other projects keep their latency. Each slice leaves the counters
- * correct, so `verify` passes at any point of a deletion. */
+ * correct, so `verify` passes at any point of a deletion. Rows of `meta`:
+ *
+ *   files_after_PROJECT   see files_after in struct project_deletion
+ *   deletions_scrubbed    the latest finished_ms that a scrub of the database has covered */
 #include "store/projects/project_deletion.h"
 
 #include <stdio.h>
@@ -35,7 +38,6 @@ static const struct {
     {"person_rebuilds", "project"},
     {"person_refusals", "id"},
     {"held_totals", "project"},
-    {"artifact_projects", "project"},
     {"cookieless_projects", "project"},
     {"enriched_projects", "project"},
     {"project_time_zones", "project"},
@@ -51,6 +53,7 @@ static const struct {
     {"delivery_state", "project"},
     {"delivery_cursor", "one"},
 
+    {"artifact_projects", NULL},
     {"keys", NULL},
     {"pipelines", NULL},
     {"events", NULL},
@@ -78,13 +81,15 @@ bool project_deletion_covers(const char *table)
 
 /* ---- the record ---- */
 
-#define SELECT_DELETION                                                      \
-    "SELECT project, name, step, error, finished_ms IS NOT NULL,"            \
-    " project IN (SELECT project FROM artifact_projects),"                   \
-    " project IN (SELECT project FROM delivery_state)," PROJECT_IS_RESTORED( \
-        "project") "," REVIEW_HAS(REVIEW_DELETE,                             \
-                                  "project") "," REVIEW_HAS(REVIEW_ABANDON,  \
-                                                            "project") " FROM project_deletions"
+// clang-format off
+#define SELECT_DELETION                                                                    \
+    "SELECT project, name, step, error, finished_ms IS NOT NULL,"                          \
+    " project IN (SELECT project FROM artifact_projects),"                                 \
+    " project IN (SELECT project FROM delivery_state)," PROJECT_IS_RESTORED("project") "," \
+    REVIEW_HAS(REVIEW_DELETE, "project") "," REVIEW_HAS(REVIEW_ABANDON, "project") ","     \
+    " ifnull((SELECT value FROM meta WHERE meta.name = 'files_after_' || project), -1)"    \
+    " FROM project_deletions"
+// clang-format on
 
 static void copy_column(char *out, size_t size, struct sqlite3_stmt *row, int column)
 {
@@ -108,6 +113,7 @@ static int read_deletion(void *ctx, struct sqlite3_stmt *row, struct err *e)
     d->restored = sqlite3_column_int(row, 7) != 0;
     d->reviewed = sqlite3_column_int(row, 8) != 0;
     d->abandons_events = sqlite3_column_int(row, 9) != 0;
+    d->files_after = sqlite3_column_int64(row, 10);
     return 1;
 }
 
@@ -128,6 +134,26 @@ int project_deletion_next(struct sqlite3 *db, int64_t after, struct project_dele
                     SQL_ARGS(SQL_INT(after)), read_deletion, out, e);
 }
 
+int project_deletion_lacks_scrub(struct sqlite3 *db, bool *due, struct err *e)
+{
+    int64_t found = 0;
+    int r = sql_numbers(db,
+                        "SELECT 1 FROM project_deletions WHERE finished_ms >"
+                        " ifnull((SELECT value FROM meta WHERE name = 'deletions_scrubbed'), -1)",
+                        nullptr, &found, e);
+
+    *due = found != 0;
+    return r;
+}
+
+int project_deletion_note_scrub(struct store *s, struct err *e)
+{
+    return db_exec(s->db,
+                   "REPLACE INTO meta SELECT 'deletions_scrubbed', ifnull(max(finished_ms), 0)"
+                   " FROM project_deletions",
+                   e);
+}
+
 static int run_for(struct store *s, int64_t project, const char *sql, struct err *e)
 {
     return sql_run(s->db, sql, SQL_ARGS(SQL_INT(project)), e);
@@ -144,13 +170,20 @@ int project_deletion_begin(struct store *s, int64_t project, struct err *e)
     if (r != 0 || sqlite3_changes(s->db) == 0) {
         return r;
     }
-    r = review_carry_exports(s->db, project, 0, e);
+    r = run_for(s, project, "REPLACE INTO meta VALUES('files_after_' || ?1, 0)", e);
+    r = r != 0 ? r : review_carry_exports(s->db, project, 0, e);
     r = r != 0 ? r : run_for(s, project, "DELETE FROM pipelines WHERE project = ?1", e);
     return r != 0 ? r : run_for(s, project, "DELETE FROM keys WHERE project = ?1", e);
 }
 
 int project_deletion_save(struct store *s, struct project_deletion *d, struct err *e)
 {
+    int r = sql_run(s->db, "UPDATE meta SET value = ?2 WHERE name = 'files_after_' || ?1",
+                    SQL_ARGS(SQL_INT(d->project), SQL_INT(d->files_after)), e);
+
+    if (r != 0) {
+        return r;
+    }
     return sql_run(s->db, "UPDATE project_deletions SET step = ?2, error = ?3 WHERE project = ?1",
                    SQL_ARGS(SQL_INT(d->project), SQL_TEXT(slice_cstr(d->step)),
                             SQL_TEXT(slice_cstr(d->error))),
@@ -241,7 +274,7 @@ static int clear_person_marks(struct store *s, struct project_deletion *d, struc
     return through == INT64_MAX ? 0 : STORE_AGAIN;
 }
 
-static int finish(struct store *s, const struct project_deletion *d, struct err *e)
+int project_deletion_finish(struct store *s, struct project_deletion *d, struct err *e)
 {
     int64_t project = d->project, rejected = 0;
     int r = sql_numbers(s->db, "DELETE FROM project_counters WHERE project = ?1 RETURNING rejected",
@@ -250,18 +283,21 @@ static int finish(struct store *s, const struct project_deletion *d, struct err 
     s->account.job.rejected -= rejected;
     s->person_version = 0; /* the next one must be later than finished_ms */
     r = r != 0 ? r : run_for(s, project, "DELETE FROM receipts_pruned WHERE project = ?1", e);
+    r = r != 0 ? r : run_for(s, project, "DELETE FROM artifact_projects WHERE project = ?1", e);
+    r = r != 0 ? r : run_for(s, project, "DELETE FROM meta WHERE name = 'files_after_' || ?1", e);
     r = r != 0 ? r : review_end(s->db, project, e);
     r = r != 0 ? r : node_state_note_erasure(s->db, e);
     r = r != 0 ? r : run_for(s, project, "DELETE FROM projects WHERE id = ?1", e);
     if (r != 0) {
         return r;
     }
-    return sql_run(
+    r = sql_run(
         s->db,
         "UPDATE project_deletions SET finished_ms = ?2, purged_below = ?3 WHERE project = ?1",
         SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms()),
                  SQL_INT(d->abandons_events ? -1 : s->next_id)),
         e);
+    return r != 0 ? r : project_deletion_note_scrub(s, e);
 }
 
 int project_deletion_clear_tables(struct store *s, struct project_deletion *d, struct err *e)
@@ -280,5 +316,5 @@ int project_deletion_clear_tables(struct store *s, struct project_deletion *d, s
             r = clear_table(s, d->project, project_tables[i].name, project_tables[i].key, e);
         }
     }
-    return r != 0 ? r : finish(s, d, e);
+    return r != 0 ? r : run_for(s, d->project, "UPDATE projects SET title = name WHERE id = ?1", e);
 }

@@ -21,7 +21,10 @@ struct project_deletion {
     char error[200]; /* why that step last failed, or "" */
     bool finished, has_files, has_delivered;
     bool restored, reviewed, abandons_events; /* review.h */
-    int64_t receipts_below;                   /* for receipts_flush */
+    /* It deletes the files accepted after this Unix time, which its first step sets.
+     * -1: none, because a release before 0.12.0 began it. */
+    int64_t files_after;
+    int64_t receipts_below;        /* for receipts_flush */
     int64_t marks_cleared_through; /* a version in identity_dirty; reload after a failed job */
 };
 
@@ -34,19 +37,25 @@ static inline bool project_deletion_is_held(const char *error)
 {
     return slice_starts(slice_cstr(error), SLICE(DELETION_HELD));
 }
+/* Sets *due if a deletion has finished without a scrub of the database, as before 0.12.0. */
+int project_deletion_lacks_scrub(struct sqlite3 *db, bool *due, struct err *e) MUST_CHECK;
 /* Whether a deletion takes care of this table. */
 bool project_deletion_covers(const char *table);
 
 /* ---- inside a job ---- */
 /* Hides the project and removes its keys. Does nothing if it is already hidden. */
 int project_deletion_begin(struct store *s, int64_t project, struct err *e) MUST_CHECK;
-/* Stores step and error. */
+/* Stores step, error and files_after. */
 int project_deletion_save(struct store *s, struct project_deletion *d, struct err *e) MUST_CHECK;
 /* These remove one slice, and return STORE_AGAIN until nothing is left. The first removes what
- * waits for delivery. The second removes everything else and finishes the deletion. */
+ * waits for delivery. The second removes everything else but the files' settings. */
 int project_deletion_clear_queue(struct store *s, struct project_deletion *d,
                                  struct err *e) MUST_CHECK;
 int project_deletion_clear_tables(struct store *s, struct project_deletion *d,
                                   struct err *e) MUST_CHECK;
+/* Removes those settings too, and frees the project's name. */
+int project_deletion_finish(struct store *s, struct project_deletion *d, struct err *e) MUST_CHECK;
+/* Records that a scrub has covered all finished deletions. */
+int project_deletion_note_scrub(struct store *s, struct err *e) MUST_CHECK;
 
 #endif

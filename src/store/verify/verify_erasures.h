@@ -37,9 +37,10 @@ _Static_assert(ERASURE_DONE == 9 && ERASURE_LIFETIME == 10,
     " WHERE (l.project, l.hash) > (?1, ?2)"                                             \
     " GROUP BY l.project, l.hash ORDER BY l.project, l.hash LIMIT ?3"
 
-#define VERIFY_ERASURE_FILLER                                                      \
-    "SELECT id, 0, 'erasure filler ' || id || ': ' || CASE"                        \
-    " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'" \
+#define VERIFY_ERASURE_FILLER                                         \
+    "SELECT id, 0, 'erasure filler ' || id || ': ' || CASE"           \
+    " WHEN project <> 0 AND project NOT IN (SELECT id FROM projects)" \
+    " THEN 'its project is missing'"                                  \
     " END FROM erasure_filler WHERE id > ?1 ORDER BY id LIMIT ?3"
 
 #endif

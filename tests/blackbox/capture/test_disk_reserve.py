@@ -1,17 +1,20 @@
 """Recovering from a full disk with the embedded engine, on a real small file system."""
+import concurrent.futures
+import contextlib
 import errno
 import itertools
 import os
 import random
 import signal
+import subprocess
 import uuid
 
 import pytest
 from capture_world import Far, children
-from conftest import batch, verify
+from conftest import BINARY, batch, verify
 from mutation_client import Client
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 
 DISK_MIB = 120
 MIB = 1 << 20
@@ -148,6 +151,62 @@ def test_a_flood_stops_at_the_reserve_and_can_be_cleaned_up(server, remedy):
     wait_for(lambda: free_bytes(server) > before + 20 * MIB)
     wait_for(lambda: send(quiet, events(1)).status == 200)
     wait_for(lambda: "disk_full" not in problems(server))
+
+
+@contextlib.contextmanager
+def running_backup(server, target):
+    """Holds a backup while it has links to the engine's parts."""
+    backup = subprocess.Popen([BINARY, "backup", str(target), "--data", str(server.data)])
+    try:
+        while not (server.data / "engine/data/shadow/tallyman_backup").exists():
+            assert backup.poll() is None
+        backup.send_signal(signal.SIGSTOP)
+        yield
+    finally:
+        backup.send_signal(signal.SIGCONT)
+        code = backup.wait(HANG_SECONDS)
+    assert code == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("remedy", ["erase", "erase person", "delete project", "delete by condition", "drop"])
+@on_ext4
+def test_each_remedy_works_with_profiles_queued_events_and_a_running_backup(server, workdir, remedy):
+    flood, quiet = Client(server), Client(server)
+    profile = {"event": "$identify", "distinct_id": "u", "properties": {"$set": {"a": 1}}}
+    for _ in range(8):
+        large = [{"event": "e", "distinct_id": "u", "properties": {"noise": os.urandom(10_000).hex()}} for _ in range(50)]
+        assert flood.request("POST", "events", {"events": large}).status == send(flood, [profile]).status == 200
+    server.settle()
+    with flood.paused():
+        assert send(flood, [profile, *events(20)]).status == send(quiet, events(3)).status == 200
+        wait_for((server.data / "reserve/space").exists)
+        with open(filler := server.data.parent / "other", "wb") as other:
+            os.posix_fallocate(other.fileno(), 0, free_bytes(server) - 6 * MIB)  # as a flood leaves it
+        wait_for(lambda: "disk_full" in problems(server))
+    wait_for(lambda: "waiting for disk space" in status(server)["sink"]["error"])
+    sql = Far(server).ask
+    command = {"erase": ("event", "erase", flood.name, "--distinct-id", "u", "--yes"),
+               "erase person": ("person", "erase", flood.name, "u", "--yes"),
+               "delete project": ("project", "delete", flood.name, "--yes", "--wait", str(HANG_SECONDS))}.get(remedy)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        with running_backup(server, workdir / "backup"):
+            if command:
+                done = pool.submit(server.cli, *command, check=0)
+                wait_for(lambda: done.done() or sql(f"SELECT count() FROM tallyman.events_v2 FINAL WHERE is_deleted = 0"
+                                                    f" AND project = '{flood.name}'").strip() == "0")
+        if command:
+            done.result()
+    if remedy == "delete by condition":
+        sql(f"ALTER TABLE tallyman.events_v2 DELETE WHERE project = '{flood.name}' SETTINGS mutations_sync = 2")
+    elif remedy == "drop":
+        for partition in sql("SELECT DISTINCT _partition_id FROM tallyman.events_v2").split():
+            sql(f"ALTER TABLE tallyman.events_v2 DROP PARTITION ID '{partition}' SETTINGS max_partition_size_to_drop = 0")
+    wait_for(lambda: int(subprocess.run(["du", "-sb", server.data / "engine/data"], capture_output=True)
+                         .stdout.split()[0]) < 2 * MIB)
+    filler.unlink()
+    wait_for(lambda: send(quiet, events(1)).status == 200)
+    wait_for(lambda: count(quiet) == 4)
 
 
 @pytest.mark.parametrize("small_disk, resource, restart", [

@@ -145,6 +145,33 @@ def test_a_physical_erasure_reaches_cold_parts(site, bucket):
     assert site.count("events") == 2002
 
 
+@pytest.mark.slow
+def test_an_erasure_reports_what_a_crashed_move_may_have_left(site, relay):
+    def kept():
+        report = site.server.cli("person", "erase", site.name, "ann", "--yes", check=0).stdout
+        return "cold_leftovers" in report
+
+    uploading, killed, forward = threading.Event(), threading.Event(), relay.intercept
+
+    def hold_uploads(request):
+        if request.command == "PUT" and not killed.is_set():
+            uploading.set()
+            killed.wait()
+        return forward(request)
+
+    site.server.kill()
+    site.start()
+    assert not kept()
+    relay.intercept = hold_uploads
+    site.sql(insert_old("other", 5, "2025-02-01"))
+    wait_for(uploading.is_set)
+    site.server.kill()
+    killed.set()
+    site.start()
+    site.wait_cold()
+    assert kept()
+
+
 def test_a_copy_of_the_directory_leaves_the_objects_alone(site, bucket, workdir):
     site.server.stop()
     objects = {key: bucket.get(key) for key in bucket.keys()}

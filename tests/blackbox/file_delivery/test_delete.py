@@ -13,6 +13,7 @@ from conftest import BINARY
 from deleted_files import FLAGS, Files, Upload
 from disk_site import merging, warc
 from canner_directory import Canner, adopt
+from mutation_client import delete_as_in_earlier_releases
 from waiting import HANG_SECONDS, wait_for
 from webhook_kit import Hook, receiver, start  # noqa: F401 (fixtures)
 
@@ -74,7 +75,7 @@ def test_a_key_keeps_to_its_project(files, workdir):
     assert files.ask(file, "?project=other").status == 404
     assert files.ask(unfinished, UNVERIFIED).json["error"] == "not_accepted"
 
-    files.cli("project", "delete", files.name, "--yes", "--wait", HANG_SECONDS)
+    delete_as_in_earlier_releases(files.server, files.name)
     files.cli("project", "create", files.name, "--no-require-key", "--directory", files.place)
     namesake = files.key("artifacts:delete")
     assert [files.ask(each, key=namesake).status for each in (file, deleted)] == [404, 404]

@@ -1,10 +1,11 @@
-"""Upload metadata does not outlive both the local copy and the project."""
+"""Deletions that earlier releases began delete no files. Their upload metadata still does not outlive both the local
+copy and the project."""
 import base64
 import json
 
 import pytest
 from artifact_world import BODY, ENV, TUS
-from mutation_client import edit_database
+from mutation_client import delete_as_in_earlier_releases, edit_database
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -43,11 +44,11 @@ def test_a_deletion_removes_only_its_own_projects_metadata(make_server, workdir)
     wait_purged()
     content = deleted.read_bytes()
     cli("backup", workdir / "backup")
-    cli("project", "delete", "films", "--yes", "--wait", str(HANG_SECONDS))
+    delete_as_in_earlier_releases(server, "films")
     assert not deleted.exists()
 
     upload("late", b"late@example.org", "4s")  # its local copy outlives the project
-    cli("project", "delete", "late", "--yes", "--wait", str(HANG_SECONDS))
+    delete_as_in_earlier_releases(server, "late")
     namesake = upload("films", b"namesake@example.org")
     wait_purged()
     assert server.stop() == 0
@@ -114,7 +115,7 @@ def test_files_without_a_readable_receipt_lose_their_metadata_too(make_server, w
     assert holders(server.data, b"purged@example.org") and holders(server.data, b"lost@example.org")
     server.start()
     projects.delete("films")
-    assert given_up in projects.cli("park", "list", "--given-up")
+    assert not any(server.data.glob(f"uploads/{given_up}*"))
 
     projects.create("films")
     namesake = projects.give_up("films", b"namesake@example.org")
@@ -172,8 +173,8 @@ def test_a_deleted_projects_names_and_metadata_are_not_served(make_server, workd
 
     old = deliver()
     assert served(old) == (True, True)
-    deleted = server.cli("project", "delete", "films", "--yes", "--wait", str(HANG_SECONDS), check=0)
-    assert "leaves its accepted files" in deleted.stderr and served(old) == (False, False)
+    delete_as_in_earlier_releases(server, "films")
+    assert served(old) == (False, False)
     assert server.get(f"/api/v1/receipts/{old}").status == 200 and "ann.pdf" in projects.cli("artifact", old)
     namesake = deliver()
     assert (served(old), served(namesake)) == ((False, False), (True, True))

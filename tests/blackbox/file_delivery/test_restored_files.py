@@ -4,7 +4,8 @@ import shutil
 import pytest
 from file_delivery import running
 from file_steps import change, delivered, problems, restore
-from waiting import HANG_SECONDS, wait_for
+from mutation_client import delete_as_in_earlier_releases
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -19,7 +20,7 @@ def test_missing_files_are_delivered_again(world):
     place, absent, deleted = (world.directory_project() for _ in range(3))
     lost, intact, changed = (delivered(world, place) for _ in range(3))
     homeless, unwanted = delivered(world, absent), delivered(world, deleted)
-    world.cli("project", "delete", deleted.name, "--yes", "--wait", str(HANG_SECONDS))
+    delete_as_in_earlier_releases(world.server, deleted.name)
     assert "files to look for in directory destinations: 5" in restore(world)
     for folder in place / lost.id, absent, deleted / unwanted.id:
         shutil.rmtree(folder)

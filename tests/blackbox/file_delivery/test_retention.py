@@ -11,7 +11,8 @@ import pytest
 from fake_archive import Fault
 from file_delivery import running
 from warc_packages import warc_files
-from waiting import HANG_SECONDS, wait_for
+from mutation_client import delete_as_in_earlier_releases
+from waiting import wait_for
 from file_steps import change, delivered, problems
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -155,7 +156,7 @@ def test_kept_copies_are_logged_without_a_status_request(world):
     world.wait_purged(file)
 
 
-def test_a_deleted_project_keeps_its_last_settings(world):
+def test_a_project_that_an_earlier_release_deleted_keeps_its_last_settings(world):
     place, consumed = world.directory_project("--retention=1h"), world.directory_project()
     kept, gone = delivered(world, place), delivered(world, consumed)
     shutil.rmtree(consumed / gone.id)
@@ -163,7 +164,7 @@ def test_a_deleted_project_keeps_its_last_settings(world):
     change(world, place, "--retention=")
     change(world, consumed, "--retention=1s", "--consumers-remove")
     for project in place, consumed:
-        world.cli("project", "delete", project.name, "--yes", "--wait", str(HANG_SECONDS))
+        delete_as_in_earlier_releases(world.server, project.name)
     world.cli("project", "create", place.name, "--no-require-key", "--directory", place)
     assert "now    0 (0 bytes)\n  later  0 " in change(world, place, "--retention=1s")
     assert world.local(gone)["present"]

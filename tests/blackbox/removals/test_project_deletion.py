@@ -12,11 +12,11 @@ from artifact_world import BODY, ENV, TUS, Artifacts
 from capture_world import Far
 from clickhouse_relay import Relay
 from conftest import tallyman, verify
-from mutation_client import TABLE, Client, edit_database
+from mutation_client import TABLE, Client, delete_as_in_earlier_releases, edit_database
 from person_client import Persons, identify
 from waiting import HANG_SECONDS, wait_for
 
-STEPS = ["uploads", "queue", "senders", "clickhouse", "files", "tables"]
+STEPS = ["uploads", "queue", "senders", "clickhouse", "files", "tables", "remnants", "local_files", "name"]
 
 
 def delete(server, name):
@@ -317,6 +317,10 @@ def test_files_block_deletion_until_verified_and_never_pass_to_a_new_project(mak
     assert [server.request("HEAD", file.path, headers=TUS).status for file in (partial, receiving)] == [404, 404]
     assert (files.place / old.id / old.name).read_bytes() == old.content
     files.receipt_is(old)
+    server.cli("project", "create", "files", "--no-require-key", "--directory", str(files.place), check=0)
+    files.create(old := files.new(b"kept", "name"), old.content)
+    wait_for(lambda: deliveries("state=verified"))
+    delete_as_in_earlier_releases(server, "files")
 
     place = workdir / "new-place"
     place.mkdir()

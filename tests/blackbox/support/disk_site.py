@@ -24,9 +24,9 @@ def warc(mib):
                           input=record, capture_output=True, check=True).stdout
 
 
-def merging(target="8MiB", trigger="1TiB"):
+def merging(target="8MiB", trigger="1TiB", max_wait="24h"):
     return ("--packager", "mergewarc", "--package-target", target, "--package-trigger", trigger,
-            "--package-max-wait", "24h")
+            "--package-max-wait", max_wait)
 
 
 class DiskSite:

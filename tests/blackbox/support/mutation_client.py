@@ -17,6 +17,16 @@ def edit_database(server, sql):
         db.executescript(sql)
 
 
+def delete_as_in_earlier_releases(server, project):
+    """Finishes a deletion that a release before 0.12.0 began, which deletes no files."""
+    assert server.stop() == 0
+    edit_database(server, "REPLACE INTO project_deletions(project, name, step, error, requested_ms)"
+                          f" SELECT id, name, 'uploads', '', 1 FROM projects WHERE name = '{project}';"
+                          " DELETE FROM keys WHERE project IN (SELECT project FROM project_deletions)")
+    server.start()
+    wait_for(lambda: server.request("DELETE", f"/api/v1/projects/{project}", unix=True).status == 204)
+
+
 class Client:
     def __init__(self, server, sql=None):
         """`sql` runs a statement on ClickHouse with all rights."""

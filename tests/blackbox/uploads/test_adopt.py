@@ -84,7 +84,14 @@ def test_an_adopted_directory_keeps_everything_and_sends_only_the_rest(make_serv
     check_intact(workdir / "restored")
     restored = make_server("--no-deliver", name="restored", env=ENV)
     check_locations(restored, canner)
-    restored.cli("project", "delete", "files", "--yes", "--wait", str(HANG_SECONDS), check=0)
+
+    (canner.data / "uploads" / canner.delivered.id).write_bytes(canner.delivered.content)
+    server.start()
+    wait_for(lambda: f"artifact delete {canner.delivered.id}" in
+             server.request("DELETE", "/api/v1/projects/files", unix=True).json.get("last_error", ""))
+    server.cli("artifact", "delete", canner.delivered.id, "--yes", check=0)
+    server.cli("project", "delete", "files", "--yes", "--wait", str(HANG_SECONDS), check=0)
+    assert not any(path.is_file() for path in (canner.data / "uploads").iterdir())
 
 
 def test_a_running_canner_or_a_damaged_package_stops_the_adoption(workdir):

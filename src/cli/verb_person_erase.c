@@ -4,9 +4,9 @@
 #include <sys/param.h>
 #include <unistd.h>
 
-#include "base/ensure.h"
 #include "base/text.h"
 #include "cli/command.h"
+#include "cli/missed_users.h"
 #include "cli/verbs.h"
 #include "os/os.h"
 #include "os/text_file.h"
@@ -52,16 +52,8 @@ static bool is_true(struct slice body, const char *name)
     return slice_eq(api_text(body, name), SLICE("true"));
 }
 
-static bool is_hidden(struct slice body)
-{
-    struct slice step = api_text(body, "step");
-
-    return slice_starts(step, SLICE("replaced_")) || slice_eq(step, SLICE("free_pages")) ||
-           slice_eq(step, SLICE("database")) || slice_eq(step, SLICE("done"));
-}
-
 /* Prints what has changed since *deleted was counted, and returns whether that is progress.
- * Rewriting files may take any time. */
+ * Removing the bytes may take any time. */
 static bool note_progress(struct batch *b, struct slice body, uint64_t *deleted)
 {
     const char *verb = b->c->target.verb;
@@ -71,7 +63,6 @@ static bool note_progress(struct batch *b, struct slice body, uint64_t *deleted)
     if (!json_member_text(body, SLICE("waiting_for"), waiting_for, sizeof waiting_for)) {
         waiting_for[0] = '\0';
     }
-    bool rewriting = strncmp(step, "replaced_", strlen("replaced_")) == 0;
     bool moved = strcmp(step, b->step) != 0, grew = number(body, "deleted") != *deleted;
     *deleted = number(body, "deleted");
     if (grew && b->count == 1 && b->hidden == 0) {
@@ -87,7 +78,7 @@ static bool note_progress(struct batch *b, struct slice body, uint64_t *deleted)
     }
     memcpy(b->step, step, sizeof step);
     memcpy(b->waiting_for, waiting_for, sizeof waiting_for);
-    return moved || grew || (rewriting && waiting_for[0] == '\0');
+    return moved || grew || (is_true(body, "hidden") && waiting_for[0] == '\0');
 }
 
 /* Waits until the erasure is done or, if it is the next to be hidden, until then. After EXIT_DONE,
@@ -113,7 +104,7 @@ static int follow(struct batch *b, size_t index, struct client_answer *report)
         if (note_progress(b, body, &deleted)) {
             deadline_ns = os_clock_mono_ns() + patience_ns;
         }
-        if (hiding ? is_hidden(body) : has_state(body, "done")) {
+        if (hiding ? is_true(body, "hidden") : has_state(body, "done")) {
             return EXIT_DONE;
         }
         client_answer_free(report);
@@ -195,7 +186,7 @@ static void name_unmatched(const struct batch *b)
     }
 }
 
-/* An ID that matches nothing is no failure: an erasure may be repeated, or precede an import. */
+/* An ID that matches nothing may be right: an erasure may be repeated, or precede an import. */
 static void announce_hidden(const struct batch *b, bool physical)
 {
     const char *verb = b->c->target.verb;
@@ -324,6 +315,24 @@ static int await_report(struct batch *b, size_t index)
     return code;
 }
 
+static int check_unmatched(const struct batch *b)
+{
+    struct slice *ids = calloc(b->count, sizeof *ids);
+    size_t count = 0;
+
+    if (ids == nullptr) {
+        return command_fail(b->c, EXIT_FAILED, "out of memory");
+    }
+    for (size_t i = 0; i < b->count; i++) {
+        if (!b->erasures[i].matched) {
+            ids[count++] = slice_cstr(b->erasures[i].user);
+        }
+    }
+    int code = missed_users_report(b->c, ids, count);
+    free(ids);
+    return code;
+}
+
 /* All are requested before any pass is waited for, so that they share one. */
 static int erase_batch(struct batch *b)
 {
@@ -354,7 +363,7 @@ static int erase_batch(struct batch *b)
                      b->matched, b->count, b->count - b->matched);
         name_unmatched(b);
     }
-    return code;
+    return code != EXIT_DONE ? code : check_unmatched(b);
 }
 
 static int by_position(const void *left, const void *right)
@@ -424,6 +433,14 @@ static int read_list(struct command *c, struct buf *users)
         r = err_set(&e, ERR_INVALID_ENCODING,
                     "standard input has a NUL byte; list one user on each line");
     }
+    size_t bad;
+    if (r == 0 && !utf8_valid(buf_slice(&text), &bad)) {
+        r = err_set(&e, ERR_INVALID_ENCODING,
+                    "standard input is not UTF-8 at byte %zu; save the list as UTF-8", bad + 1);
+    }
+    for (size_t i = 0; i < text.len; i++) {
+        text.ptr[i] = text.ptr[i] == '\r' ? '\n' : text.ptr[i];
+    }
     for (struct slice rest = buf_slice(&text); r == 0 && rest.len != 0;) {
         struct slice line = text_take_until(&rest, '\n');
 
@@ -460,28 +477,6 @@ static int erase_users(struct command *c)
     return code;
 }
 
-const struct operation *command_event_erase(void)
-{
-    static struct field input[COMMAND_INPUTS_MAX] = {
-        FIELD(TEXT, "distinct_id", "The user whose events are deleted", .optional = true),
-        FIELD(TEXT, "person_id", "Or a person's UUID, to erase all of its ids", .optional = true)};
-    static struct operation form;
-    const struct operation *job = operation_find("erase-user");
-    size_t count = 2;
-
-    for (const struct field *f = job->input; f->name != NULL; f++) {
-        if (strcmp(f->name, "user") != 0 && strcmp(f->name, "by") != 0) {
-            ensure(count + 1 < COMMAND_INPUTS_MAX);
-            input[count++] = *f;
-        }
-    }
-    form = *job;
-    form.id = form.command = "event erase";
-    form.summary = EVENT_ERASE_SUMMARY;
-    form.input = input;
-    return &form;
-}
-
 static int erase_events(struct command *c)
 {
     const char *distinct_id = *command_value(c, "distinct_id");
@@ -503,28 +498,6 @@ static int erase_events(struct command *c)
     buf_put(&users, *user, strlen(*user) + 1);
     int code = erase_all(&job, &users);
     buf_free(&users);
-    return code;
-}
-
-static bool print_persons(struct slice body)
-{
-    return command_print_table(operation_find("list-persons")->output->members,
-                               api_text(body, "persons"));
-}
-
-/* Standard output has only the table; undelivered events are a warning, as for a report. */
-static int list_persons(struct command *c)
-{
-    struct client_answer response;
-    int code = command_send(c, &response);
-
-    if (code == EXIT_DONE) {
-        struct slice body = buf_slice(&response.body);
-
-        code = command_print(c, body);
-        query_warn_if_stale(c, api_text(body, "delivery"));
-        client_answer_free(&response);
-    }
     return code;
 }
 
@@ -577,17 +550,18 @@ static void explain_events(struct command *c, bool confirmed)
     }
 }
 
-const struct command_style event_styles[] = {
+const struct command_style person_erase_styles[] = {
     {.operation = "event erase",
      .run = erase_events,
      .explain = explain_events,
      .help = "`event erase --distinct-id` leaves the person's other IDs; `tallyman person erase` "
              "erases them\nall. Both wait until the erasure is done, and are safe to run again.\n"},
-    {.operation = "list-persons", .run = list_persons, .print = print_persons},
     {.operation = "erase-user",
      .run = erase_users,
      .explain = explain_user,
      .repeats_operand = true,
-     .help = "`person erase` takes several users, or - for a list on standard input, one on each "
-             "line.\nThey share the work of removing the bytes.\n"},
+     .help =
+         "`person erase` takes several users, or - for a list on standard input, one on each "
+         "line.\nThey share the work of removing the bytes. Exit code 4 means that an ID matched\n"
+         "nothing, but resembles the ID or email address of a user who remains.\n"},
     {0}};

@@ -1,0 +1,31 @@
+/* project_files: deletes the files of a project that is being deleted.
+ *
+ * The deletion ends the project's retention (retention.h), so the delivery process checks each
+ * file's destination and removes the local copy. This module then deletes the name and metadata, as
+ * a request to delete the file would (file_deletion.h). All calls block. */
+#ifndef FILES_DELIVERY_PROJECT_FILES_H
+#define FILES_DELIVERY_PROJECT_FILES_H
+
+#include "files/upload/upload.h"
+
+struct project_files {
+    const char *data, *project;
+    struct uploads *uploads;
+    int64_t after; /* files accepted until then belong to an earlier project of that name */
+};
+
+struct project_files_left {
+    int64_t files; /* 0: nothing is left */
+    int64_t local, local_bytes;
+    int64_t kept;                      /* local copies whose check has failed, or is impossible */
+    char unchecked[UPLOAD_ID_LEN + 1]; /* one that Canner delivered, and so has no check; or "" */
+};
+
+/* Counts only what the delivery index lists, which is all files that Tallyman has delivered. */
+int project_files_count(const struct project_files *p, struct project_files_left *out,
+                        struct err *e) MUST_CHECK;
+/* Requests the deletion of some files that have no local copy. Repeat it until none is left. */
+int project_files_delete(const struct project_files *p, struct project_files_left *out,
+                         struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,63 @@
+"""Erasing lists of users on the embedded engine: what it costs, and IDs that miss their user."""
+import json
+import re
+
+import pytest
+from capture_world import Far
+from mutation_client import TABLE
+from person_client import event, identify
+from rows_read import EngineRelay
+from user_erasures import Erasures, places
+
+pytestmark = [pytest.mark.integration, pytest.mark.costly]
+
+
+@pytest.fixture
+def client(make_server):
+    server = make_server()
+    return Erasures(server, Far(server).ask)
+
+
+def erase(client, *users, check=0):
+    return client.cli("erase", *users, "--yes", "--json", "--no-physical", check=check)
+
+
+def test_an_id_that_resembles_a_remaining_user_exits_with_4(client):
+    client.send(identify("u42", "0198a8c0-7b1e-7c3a-9f10-5d2e8b7a6c41", set={"email": "Ann@example.org"}),
+                event("Only Events"), identify("bob", "bob-phone", set={"email": "bob@example.org"}))
+    client.settle()
+    meant = {"ann@example.org": "u42", '"u42"': "u42", "U42": "u42", "“u42”\u00a0": "u42", "onlyevents": "Only Events"}
+    said = erase(client, *meant, "nobody", '""', check=4).stderr
+    assert {json.loads(given): json.loads(user) for given, user in
+            re.findall(r'(".*") erased nobody, but the user (".*") remains', said)} == meant
+    assert 'the user "u42" remains' in client.erase("U42", check=4).stderr
+    for ordinary in ["bob", "bob-phone"], ["bob"], ["bob@example.org"], ["never seen"], ["U42", "u42"]:
+        assert "remains" not in erase(client, *ordinary).stderr
+    assert client.users() == ["Only Events"]
+
+
+def test_a_list_shares_its_searches(client):
+    counts = {f"u{n}": n % 3 + 1 for n in range(40)} | {"heavy": 1100, "ann": 2}
+    for user, count in {**counts, "stays": 3}.items():
+        client.capture_all([{"event": "e", "distinct_id": user}] * min(count, 1000))
+    client.capture_all([{"event": "e", "distinct_id": "heavy"}] * 100)
+    client.send(identify("ann", "ann-phone"))
+    client.correct(client.capture(distinct_id="u7"), {"event": "e", "distinct_id": "stays"})
+    client.settle()
+    with EngineRelay(client.server) as relay:
+        reports = [json.loads(line) for line in erase(client, *counts, "ann-phone").stdout.splitlines()]
+    assert [report["deleted"] for report in reports[:41]] == list(counts.values())[:41]
+    assert reports[41]["deleted"] + reports[42]["deleted"] >= 3
+    assert [places(report, "kept").get("reassigned_events") for report in reports] == [None] * 7 + [1] + [None] * 35
+    assert client.users() == ["stays"] * 4
+    assert 0 < sum(sent.count(b"AS changed_ms") for sent in relay.sent) < 20
+
+
+def test_a_pass_merges_each_day_once_and_needs_no_statement(client):
+    for user in "bot", "ann":
+        client.capture_all([{"event": "e", "distinct_id": user}] * 1000)
+    client.settle()
+    assert client.erase_user("bot", physical=True)["deleted"] == 1000
+    assert client.sql(f"SELECT DISTINCT distinct_id FROM {TABLE} ORDER BY 1 SETTINGS final = 0").split() == ["ann"]
+    assert not [path for path in client.server.data.glob("engine/data/store/*/*/mutation_*.txt")
+                if "uuid IN" in path.read_text()]
