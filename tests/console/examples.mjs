@@ -38,6 +38,7 @@ function openOrder(id) { findOrder(id); }`;
 async function startSite(t, project, html) {
   const token = await server.project(project);
   await open(`projects/${project}/setup`);
+  await page.getByRole('combobox', { name: 'SDK' }).selectOption('PostHog, HTML');
   await see(token);
   const home = html(await page.locator('pre').first().textContent());
   const site = http.createServer(({ url }, response) => (url === '/app.js'
