@@ -241,6 +241,7 @@ static int build_done(struct deliver_slot *s, bool *again, struct err *e)
         deliver_release_outdated_hold(s->d, s->work.plan.project);
         r = delivery_index_seal(s->d->index, &s->work.plan, now_ms / 1000,
                                 s->work.due_ms < now_ms ? s->work.due_ms : now_ms, e);
+        r = r != 0 ? r : deliver_follow_after_seal(s->d, &s->work.plan, e);
     }
     package_job_free(&s->build);
     return r;

@@ -24,9 +24,18 @@ static bool has_moved(struct deliver *d, const struct delivery_plan *plan)
             !s3_location_equal(&plan->to.s3, &now.s3));
 }
 
+/* A plan that is outdated when it is sealed was adopted after a lost index, so its package was
+ * probably delivered. It gets one attempt at its own destination, which finds it there. */
+int deliver_follow_after_seal(struct deliver *d, const struct delivery_plan *plan, struct err *e)
+{
+    return has_moved(d, plan) ? replan_mark_maybe_delivered(d->index, plan->package_id, e) : 0;
+}
+
 bool deliver_follow_before_send(struct deliver *d, const struct delivery_work *work)
 {
-    return work->task == DELIVERY_SEND && has_moved(d, &work->plan) &&
+    bool maybe_delivered = work->attempts == 0 && work->maybe_files != 0;
+
+    return work->task == DELIVERY_SEND && !maybe_delivered && has_moved(d, &work->plan) &&
            deliver_replan_own(d, work->package_id);
 }
 

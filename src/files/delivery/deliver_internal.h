@@ -205,6 +205,8 @@ int deliver_delete(struct deliver *d, const char *object_id, const char *request
 /* deliver_follow.c */
 void deliver_follow_begin(struct deliver *d);
 int deliver_follow_step(struct deliver *d, struct err *e) MUST_CHECK;
+int deliver_follow_after_seal(struct deliver *d, const struct delivery_plan *plan,
+                              struct err *e) MUST_CHECK;
 /* True if the package was queued for its project's new destination instead. */
 bool deliver_follow_before_send(struct deliver *d, const struct delivery_work *work);
 

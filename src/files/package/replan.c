@@ -85,6 +85,7 @@ int replan_next_waiting(struct delivery_index *ix, struct replan_cursor *cursor,
             sql_each(ix->db,
                      "SELECT next_attempt_ms, package_id FROM deliveries"
                      " WHERE state = ?1 AND (next_attempt_ms, package_id) > (?2, ?3)"
+                     " AND (attempts > 0 OR maybe_files = 0)"
                      " ORDER BY next_attempt_ms, package_id LIMIT 1",
                      SQL_ARGS(SQL_TEXT(slice_cstr(states[cursor->state])), SQL_INT(cursor->due_ms),
                               SQL_TEXT(slice_cstr(cursor->package_id))),
@@ -101,6 +102,14 @@ int replan_next_waiting(struct delivery_index *ix, struct replan_cursor *cursor,
         }
     }
     return 0;
+}
+
+int replan_mark_maybe_delivered(struct delivery_index *ix, const char *package_id, struct err *e)
+{
+    return sql_run(ix->db,
+                   "UPDATE deliveries SET maybe_files = 1, maybe_at = 1"
+                   " WHERE package_id = ?1 AND state = 'pending'",
+                   SQL_ARGS(SQL_TEXT(slice_cstr(package_id))), e);
 }
 
 static int commit_unsealed(struct delivery_index *ix, const char *package_id, int64_t now_ms,

@@ -26,6 +26,11 @@ struct replan_cursor {
 int replan_next_waiting(struct delivery_index *ix, struct replan_cursor *cursor,
                         struct err *e) MUST_CHECK;
 
+/* Records that a pending package may have arrived long ago. The cursor passes over it until it has
+ * had an attempt. */
+int replan_mark_maybe_delivered(struct delivery_index *ix, const char *package_id,
+                                struct err *e) MUST_CHECK;
+
 /* Makes `plan` the plan of its package, which must not be in progress, and queues the package.
  * After an error or a crash the package has the old plan or the new one. */
 int replan_commit(struct delivery_index *ix, const char *data, const struct delivery_plan *plan,
