@@ -18,6 +18,7 @@
 #include "events/ingest/capture.h"
 #include "events/schema/events_schema.h"
 #include "files/package/backlog.h"
+#include "files/delivery/project_files.h"
 #include "files/package/deleted_project.h"
 #include "files/package/retention.h"
 #include "os/os.h"
@@ -472,10 +473,39 @@ static int put_export(void *out, struct sqlite3_stmt *row, struct err *e)
     return r;
 }
 
+struct preview {
+    bool has_files;
+    struct project_files_left files;
+};
+
+static int find_files_to_preview(struct call *call, struct err *)
+{
+    struct preview *p = call->state;
+    struct slice id = call_input(call, "id")->text;
+
+    p->has_files = call->m->store != nullptr &&
+                   has_files(call, control_project(store_control(call->m->store), id));
+    return 0;
+}
+
+static int count_files_to_preview(struct call *call, struct err *e)
+{
+    struct preview *p = call->state;
+    struct project_files files = {.data = call->m->data,
+                                  .project = call_input(call, "id")->text.ptr};
+
+    if (!p->has_files) {
+        return 0;
+    }
+    int r = deleted_project_cutoff(files.data, files.project, &files.after, e);
+    return r != 0 ? r : project_files_count(&files, &p->files, e);
+}
+
 /* Also covers a project whose deletion has begun. */
 static int preview_deletion(struct call *call, struct err *e)
 {
     const struct clickhouse_options *target = call->m->clickhouse;
+    const struct preview *p = call->state;
     int64_t project = 0, restored = 0;
 
     if (call->m->store == NULL) {
@@ -498,9 +528,11 @@ static int preview_deletion(struct call *call, struct err *e)
         jw_cstr(call->out, "clickhouse_database",
                 target->database != NULL ? target->database : EVENTS_DATABASE);
     }
-    if (has_files(call,
-                  control_project(store_control(call->m->store), call_input(call, "id")->text))) {
+    if (p->has_files) {
         jw_bool(call->out, "keeps_files", true);
+        jw_uint(call->out, "files", (uint64_t)p->files.files);
+        jw_uint(call->out, "local_files", (uint64_t)p->files.local);
+        jw_uint(call->out, "local_bytes", (uint64_t)p->files.local_bytes);
     }
     jw_array(call->out, "exports");
     r = exports_each_of_project(db, project, put_export, call->out, e);
@@ -528,8 +560,11 @@ static const struct field export_fields[] = {
 static const struct field preview_output[] = {
     FIELD(TEXT, "clickhouse_url", "The external ClickHouse or shards, if any", .optional = true),
     FIELD(TEXT, "clickhouse_database", "Its database", .optional = true),
-    FIELD(BOOL, "keeps_files", "Present if it takes files; accepted ones are not deleted",
+    FIELD(BOOL, "keeps_files", "Present if it takes files; they stay at their destination",
           .optional = true),
+    FIELD(INT, "files", "Files whose names and metadata are deleted", .optional = true),
+    FIELD(INT, "local_files", "Those of them that have a local copy to delete", .optional = true),
+    FIELD(INT, "local_bytes", "The size of those copies", .optional = true),
     FIELD(OBJECTS, "exports", "Current and deleted exports", .members = export_fields),
     FIELD(BOOL, "restored", "Present if it came from a backup, which lacks any later exports",
           .optional = true),
@@ -715,8 +750,9 @@ const struct operation projects_operations[] = {
      .method = HTTP_GET, .path = PROJECT_PATH "/deletion", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
      .input = FIELDS(PATH_FIELD(TEXT, "id", "The project's id")), .output = preview_output,
-     .reply = preview_deletion},
-    {.id = "delete-project", .summary = "Delete a project with its keys and events",
+     .state_size = sizeof(struct preview), .prepare = find_files_to_preview,
+     .work = count_files_to_preview, .reply = preview_deletion},
+    {.id = "delete-project", .summary = "Delete a project with its keys, events and files",
      .method = HTTP_DELETE, .path = PROJECT_PATH, .status = 202, .other_status = 204,
      .command = "project delete",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,

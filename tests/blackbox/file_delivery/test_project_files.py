@@ -26,6 +26,8 @@ def ask(files):
 def test_the_files_go_and_their_destination_and_receipts_stay(files, workdir):
     other = Files(files.server, workdir)
     own, foreign = [files.verified(), files.verified()], other.verified()
+    question = files.cli("project", "delete", files.name, check=2).stderr
+    assert "its files (2), and their local copies (2, with 9600 bytes)" in question
     delete(files)
     for file in own:
         assert file.traces(files.server.data) == [] and (files.place / file.id / file.name).read_bytes() == file.content
@@ -66,7 +68,7 @@ def test_a_deletion_that_an_earlier_release_began_deletes_no_file(files):
     delete_as_in_earlier_releases(files.server, files.name)
     files.cli("project", "create", files.name, "--no-require-key", "--no-require-checksum", "--directory", files.place)
     new = files.verified()
-    delete(files)
+    assert "its files (1)" in delete(files).stderr
     assert files.is_intact(old) and new.traces(files.server.data) == []
 
 
