@@ -175,7 +175,8 @@ def test_each_remedy_works_with_profiles_queued_events_and_a_running_backup(serv
     flood, quiet = Client(server), Client(server)
     profile = {"event": "$identify", "distinct_id": "u", "properties": {"$set": {"a": 1}}}
     for _ in range(8):
-        large = [{"event": "e", "distinct_id": "u", "properties": {"noise": os.urandom(10_000).hex()}} for _ in range(50)]
+        large = [{"event": "e", "distinct_id": "u", "properties": {"noise": os.urandom(10_000).hex()}}
+                 for _ in range(50)]
         assert flood.request("POST", "events", {"events": large}).status == send(flood, [profile]).status == 200
     server.settle()
     with flood.paused():
@@ -201,7 +202,8 @@ def test_each_remedy_works_with_profiles_queued_events_and_a_running_backup(serv
         sql(f"ALTER TABLE tallyman.events_v2 DELETE WHERE project = '{flood.name}' SETTINGS mutations_sync = 2")
     elif remedy == "drop":
         for partition in sql("SELECT DISTINCT _partition_id FROM tallyman.events_v2").split():
-            sql(f"ALTER TABLE tallyman.events_v2 DROP PARTITION ID '{partition}' SETTINGS max_partition_size_to_drop = 0")
+            sql(f"ALTER TABLE tallyman.events_v2 DROP PARTITION ID '{partition}'"
+                " SETTINGS max_partition_size_to_drop = 0")
     wait_for(lambda: int(subprocess.run(["du", "-sb", server.data / "engine/data"], capture_output=True)
                          .stdout.split()[0]) < 2 * MIB)
     filler.unlink()

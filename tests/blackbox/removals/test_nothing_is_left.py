@@ -40,13 +40,16 @@ class Site(Files, Erasures):
         webhook.respond = lambda items: 500
         self.call("create-pipeline", "pipelines", 201, {"url": webhook.url})
         self.send(event(text("anonymous ID"), "$pageview", current_url="https://example.org/" + text("page"),
-                        referrer=f"https://{text('referrer')}.example/", session_id=text("session"), note=text("property")),
-                  identify(user, text("anonymous ID"), set={"email": text("profile")}, set_once={"a": text("first value")}),
+                        referrer=f"https://{text('referrer')}.example/", session_id=text("session"),
+                        note=text("property")),
+                  identify(user, text("anonymous ID"), set={"email": text("profile")},
+                           set_once={"a": text("first value")}),
                   event(user, text("event name"), set={"replaced": text("replaced value")}),
                   event(user, set={"replaced": "now", "long": text("long value") * 500}),
                   identify("bob", "bob's device", set={"a": 1}))
         self.request("POST", "/batch/", {"api_key": self.token, "batch": [
-            {"distinct_id": user, "note": text("rejected event")}, {"distinct_id": user, "note": text("long rejected") * 900}]})
+            {"distinct_id": user, "note": text("rejected event")},
+            {"distinct_id": user, "note": text("long rejected") * 900}]})
         corrected = self.capture(distinct_id=user, properties={"note": text("original")})
         self.correct(corrected, {"event": "e", "distinct_id": user, "properties": {"note": text("correction")}})
         Client.settle(self)
@@ -102,7 +105,8 @@ def grow_database(server):
     """Takes tallyman.sqlite beyond the size up to which the server rewrites it."""
     assert server.stop() == 0
     edit_database(server, "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 9000)"
-                          " INSERT INTO meta SELECT 'padding ' || i || hex(randomblob(900)), 0 FROM n, (VALUES (1), (2))")
+                          " INSERT INTO meta SELECT 'padding ' || i || hex(randomblob(900)), 0"
+                          " FROM n, (VALUES (1), (2))")
     server.start()
 
 
