@@ -143,6 +143,10 @@ static const char closed_uploads[] =
     " || iif(settings = '{}', '', ',') || '\"upgrade_closed\":true}'"
     " WHERE iif(json_valid(settings), settings ->> 'require_key' IS NULL, false);";
 
+/* No table changes. It keeps out earlier releases, which know neither the sign bit of an event's
+ * layout nor the links of daily IDs. */
+static const char events_stored_once[] = "";
+
 static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   version_2,
                                                   version_3,
@@ -176,7 +180,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_CONSOLE_SESSIONS,
                                                   key_sources,
                                                   SCHEMA_ENRICHMENT_FROM_ZONE,
-                                                  closed_uploads};
+                                                  closed_uploads,
+                                                  events_stored_once};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)
