@@ -543,7 +543,7 @@ test('a name that the catalog lacks can be typed', async () => {
   await choose('Measure', 'Sum');
   await type('Of property', 'property', 'revenue');
   await type('Break down by', 'property', 'plan');
-  await shows(page.locator('.totals td'), ['pro', '49', '1', '1', '49']);
+  await shows(page.locator('.totals td'), ['pro', '49', '1', '1', '49', '1']);
   await follow('Funnels');
   await type('Step 1', 'event', 'signup');
   await type('Step 2', 'event', 'paid');
