@@ -1,5 +1,5 @@
 // Erasing a person, and the progress and report of each erasure.
-import { TOKEN_KEY, api, post, projectPath } from './api.js';
+import { TOKEN_KEY, api, isShared, post, projectPath } from './api.js';
 import {
   badge,
   card,
@@ -50,9 +50,14 @@ const stateBadge = ({ state }) => badge(words(state), TONES[state]);
  */
 async function announceOnceHidden(path) {
   const erasure = await api(path).catch(() => null);
-  if (erasure?.hidden) announceChange('erasure');
+  if (erasure?.hidden) announceChange(path);
   else if (localStorage.getItem(TOKEN_KEY)) setTimeout(announceOnceHidden, POLL_MS, path);
 }
+
+/** Every tab waits for an erasure, because the one that began it may be closed. */
+const otherTabs = new BroadcastChannel('tallyman.erasures');
+otherTabs.onmessage = (/** @type {{ data: string }} */ { data }) =>
+  isShared || announceOnceHidden(data);
 
 /** @param {string} project @param {Json} person @param {string} name */
 export function erasePerson(project, person, name) {
@@ -64,7 +69,9 @@ export function erasePerson(project, person, name) {
       by: 'person_id',
       physical: data.has('physical'),
     });
-    announceOnceHidden(`${erasuresPath(project)}/${id}`);
+    const path = `${erasuresPath(project)}/${id}`;
+    otherTabs.postMessage(path);
+    announceOnceHidden(path);
     location.replace(`#/${erasureRoute(project, id)}`);
   }
   ask(

@@ -11,22 +11,27 @@ export function forgetAll() {
   for (const entries of allEntries) entries.clear();
 }
 
-/** @typedef {'change' | 'erasure'} Change After an erasure, the screen is outdated too. */
-
 const otherTabs = new BroadcastChannel('tallyman.changes');
+/** Several tabs can announce the same erasure. @type {Set<string>} */
+const erasures = new Set();
 
-/** @param {Change} change */
-function noteChange(change) {
+/** After an erasure, the screen is outdated too. @param {string} [erasure] */
+function noteChange(erasure) {
   forgetAll();
-  if (change === 'erasure') dispatchEvent(new Event('erasure'));
+  if (!erasure || erasures.has(erasure)) return;
+  erasures.add(erasure);
+  dispatchEvent(new Event('erasure'));
 }
 
-otherTabs.onmessage = (/** @type {{ data: Change }} */ { data }) => noteChange(data);
+otherTabs.onmessage = (/** @type {{ data?: string }} */ { data }) => noteChange(data);
 
-/** Makes every tab of the console in this browser forget its results. @param {Change} [change] */
-export function announceChange(change = 'change') {
-  noteChange(change);
-  otherTabs.postMessage(change);
+/**
+ * Makes every tab of the console in this browser forget its results.
+ * @param {string} [erasure] The path of the one that has hidden a person.
+ */
+export function announceChange(erasure) {
+  noteChange(erasure);
+  otherTabs.postMessage(erasure);
 }
 
 /**
