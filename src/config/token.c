@@ -2,6 +2,7 @@
  */
 #include "config/token.h"
 
+#include <stdatomic.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -33,6 +34,18 @@ static bool password_valid(struct slice s)
     return s.len >= 1 && s.len <= TOKEN_MAX;
 }
 
+/* A client reads its token file again for each request, but warns about it only once. */
+static void warn_if_shared(const char *name, const struct os_stat *st)
+{
+    static _Atomic uint64_t warned_inode = UINT64_MAX;
+
+    if (S_ISREG(st->mode) && (st->mode & 077) != 0 &&
+        atomic_exchange(&warned_inode, st->inode) != st->inode) {
+        log_line(LOG_WARN, "config", "%s can be read by others (mode %03o)", name,
+                 st->mode & 0777u);
+    }
+}
+
 /* Appends the trimmed content, or nothing if it is too long. `label` names the file in messages. */
 static int read_secret(const char *label, const char *path, size_t max, struct buf *out,
                        struct err *e)
@@ -48,8 +61,8 @@ static int read_secret(const char *label, const char *path, size_t max, struct b
         (void)err_os(e, fd, "open", name);
         return ERR_USAGE;
     }
-    if (os_fstat(fd, &st) == 0 && S_ISREG(st.mode) && (st.mode & 077) != 0) {
-        log_line(LOG_WARN, "config", "%s can be read by others (mode %03o)", name, st.mode & 0777u);
+    if (os_fstat(fd, &st) == 0) {
+        warn_if_shared(name, &st);
     }
     int r = buf_reserve(&text, max + PADDING_BYTES_MAX)
                 ? text_file_load_fd(fd, name, max + PADDING_BYTES_MAX, &text, e)

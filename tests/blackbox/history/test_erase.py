@@ -100,6 +100,17 @@ def test_a_key_in_several_streams(server):
     assert "in orders: 2" in server.cli(*ERASE_KIM, "--stream", "orders", check=0).stderr
 
 
+def test_a_readable_key_file_gets_one_warning_for_all_requests(server, tmp_path):
+    server.append(batch("b", event(key="kim", payload=SECRET)))
+    key = server.cli("key", "create", "--instance", "--scopes", "history:read,history:erase", "--json", check=0)
+    key_file = tmp_path / "erase.key"
+    key_file.write_text(json.loads(key.stdout)["token"])
+    key_file.chmod(0o644)
+    done = tallyman(*ERASE_KIM, "--url", server.url, "--token-file", str(key_file))
+    assert done.returncode == 0, done.stderr
+    assert done.stderr.count("can be read by others") == 1
+
+
 def test_near_and_distant_ids_in_one_request(server):
     fill(server, 600, step=100)
     ids = [e["event_id"] for e in replay_all(server)]
