@@ -49,12 +49,6 @@ positionCaseInsensitiveUTF8(distinct_id, needle) > 0
 -- name: equals the text
 (actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches WHERE best = 2))
 
--- These stand for several people.
--- name: detached daily IDs
-SELECT cityHash64(distinct_id) FROM person_distinct_ids
-WHERE startsWith(distinct_id, 'cookieless_') AND distinct_id != needle
-  AND person_id IN (SELECT person_id FROM persons WHERE NOT is_identified)
-
 -- Persons are ranked as 64-bit hashes, as in the reports, because all their IDs and profiles may not fit in memory.
 -- Only the page's are read afterwards, and `received` finds an anonymous ID through the table's key.
 -- `place` orders by exact match, latest event and hash, and is the cursor.
@@ -72,7 +66,7 @@ senders AS (
 actors AS (
   SELECT if(linked = 0, sender, linked) AS actor, max(latest) AS seen, max(last_received) AS received
   FROM senders FULL JOIN links USING sender
-  WHERE {{is found}} AND {{profile is kept}} AND sender NOT IN ({{detached daily IDs}})
+  WHERE {{is found}} AND {{profile is kept}} AND (sender NOT IN ({{detached daily IDs}}) OR sender = cityHash64(needle))
   GROUP BY actor),
 ranked AS (
   SELECT actor, seen, received,

@@ -24,6 +24,11 @@ toDate(start_of(1, {{own start}}))
 -- name: device pattern
 '^(?:[0-9a-fA-F]{8,}(?:-[0-9a-fA-F]+){4}[RS]?$|[0-9a-zA-Z_-]{22}$|cookieless_)'
 
+-- Each of these stands for several people.
+-- name: detached daily IDs
+SELECT cityHash64(distinct_id) FROM person_distinct_ids
+WHERE startsWith(distinct_id, 'cookieless_') AND person_id IN (SELECT person_id FROM persons WHERE NOT is_identified)
+
 -- The set has the persons for whom the test differs from that of an empty profile.
 -- name: profile test
 (actor IN (SELECT cityHash64(person_id) FROM persons WHERE is_kept_profile(properties) != is_kept_profile('{}')))

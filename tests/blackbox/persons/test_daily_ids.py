@@ -174,3 +174,32 @@ def test_a_view_lasts_until_its_last_page_leave(site):
         site.visit(HOME, minute, name=name, **{"$pathname": path})
     times = site.report("traffic", "--days", "2", "--lists", "page_times")["page_times"]
     assert {row["value"]: row["seconds"] for row in times} == {"/a": 300, "/b": 120}
+
+
+@pytest.mark.costly
+def test_reports_that_need_lasting_ids_say_whom_they_leave_out(site):
+    def retention(**more):
+        site.settle()
+        report = site.call("get-retention", "retention", 200, {"days": 2, "event": "$pageview", **more})
+        return sum(row["persons"] for row in report["cohorts"]), report["hint"]
+
+    def funnel(**more):
+        body = {"days": 2, "steps": ["$pageview", "$identify"], **more}
+        report = site.call("get-funnel", "funnel", 200, body)
+        return sum(row["persons"] for row in report["steps"] if row["step"] == 1), report["hint"]
+
+    def left_out(number):
+        return (f"visitors without a stored ID cannot be recognised again, so the table leaves out their daily IDs: "
+                f"{number}; the site script's identify and remember give lasting IDs")
+
+    site.visit(TRAIN, 60)
+    assert retention() == (0, left_out(1))
+    two_users_and_a_household(site)
+    assert retention() == retention(breakdown="$browser") == (3, left_out(2))  # one of them is detached
+    once_a_day = "visitors without a stored ID count once a day"
+    assert funnel() == (5, once_a_day)
+    unknown = "their views before the day of a sign-in are not known"
+    assert funnel(breakdown="$first_channel") == (5, f"{once_a_day}; {unknown}")
+    site.sign_in(TRAIN, 61, "dan")
+    site.settle()
+    assert (retention(), funnel()) == ((4, left_out(1)), (5, None))
