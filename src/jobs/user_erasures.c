@@ -24,6 +24,8 @@ static const struct erasure_steps hiding = {ERASURE_REJECTED, ERASURE_TOMBSTONES
 
 struct erasures {
     uint64_t next_wake_ns; /* of the sender of persons */
+    /* This round's check of ClickHouse covers the erasures up to this id and revision. */
+    int64_t checked_id, checked_revision;
 };
 
 struct task {
@@ -126,6 +128,31 @@ static int forget_ids_job(void *ctx, struct store *s, struct err *e)
     return user_erasure_forget_ids(s, &t->x, e);
 }
 
+/* ClickHouse may have lost tombstones since it confirmed them. One check also serves the following
+ * erasures, as far as theirs were confirmed before it. */
+static int check_tombstones(struct task *t, struct err *e)
+{
+    const struct erasure_steps awaiting = {ERASURE_TOMBSTONES, ERASURE_TOMBSTONES};
+    struct erasure_backlog backlog = {};
+    struct user_erasure next = t->x;
+    int64_t id = 0, revision = 0;
+    int r = 0;
+
+    if (t->x.id <= t->all->checked_id && t->x.revision <= t->all->checked_revision) {
+        return 0;
+    }
+    while (r == 0 && next.id != 0 && backlog.deletions + backlog.persons == 0) {
+        id = next.id;
+        revision = MAX(revision, next.revision);
+        r = user_erasure_next(t->job->db, awaiting, id, &next, e);
+        r = r != 0 || next.id == 0 ? r : user_erasure_backlog(t->job->db, &next, &backlog, e);
+    }
+    r = r != 0 ? r : reconcile_now(RECONCILE_CHANGES, worker_cancel(t->job->worker), e);
+    t->all->checked_id = r == 0 ? id : 0;
+    t->all->checked_revision = revision;
+    return r;
+}
+
 static int await_tombstones(struct task *t, struct err *e)
 {
     int r = await_backlog(t, e);
@@ -133,8 +160,7 @@ static int await_tombstones(struct task *t, struct err *e)
     if (r == 0 && !script_require_adopted(t->job->clickhouse)) {
         return script_error(t->job->clickhouse, "", e);
     }
-    /* ClickHouse may have lost tombstones since it confirmed them. */
-    r = r != 0 ? r : reconcile_now(RECONCILE_CHANGES, worker_cancel(t->job->worker), e);
+    r = r != 0 ? r : check_tombstones(t, e);
     r = r != 0 ? r : await_backlog(t, e);
     if (r != 0) {
         return r;
@@ -374,6 +400,7 @@ int user_erasures_step(struct job *job, struct err *e)
         free(list);
         return err_set(e, ERR_NO_MEMORY, "out of memory for an erasure");
     }
+    all->checked_id = 0;
     for (int64_t after = 0; !atomic_load(cancel); after = t->x.id) {
         memset(t, 0, sizeof *t);
         t->job = job;
