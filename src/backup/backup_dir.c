@@ -132,6 +132,12 @@ static int make_place(const char *dir, struct err *e)
     if (r == -EEXIST) {
         return 0;
     }
+    if (r == -ENOENT) {
+        return err_set(e, ERR_IO,
+                       "the parent directory of %.150s does not exist: mount its disk, or create "
+                       "the parent with mkdir -p",
+                       dir);
+    }
     if (r < 0) {
         return err_os(e, r, "make", dir);
     }

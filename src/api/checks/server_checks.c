@@ -236,7 +236,7 @@ static void check_uploads(const struct manage *m)
 
     m->artifact_status(m->artifact_ctx, &st);
     REPORT(st.low_space, uploads_no_space, "",
-           "less than min_free_bytes or the disk reserve is free");
+           "the remaining space is kept for events, for undelivered files or by min_free_bytes");
     (void)check_child("file delivery", st.deliver_state, st.deliver_detail);
     metric_set(METRIC_DELIVERER_RESTARTS, st.deliver_restarts);
 }

@@ -402,7 +402,7 @@ static int check_capacity(const struct room *r, const struct os_disk *disk, uint
     }
     return err_set(e, ERR_MAX_SIZE_EXCEEDED,
                    "the upload can never fit: it needs %llu bytes with its copies, and the data "
-                   "disk has at most %llu above min_free_bytes and the disk reserve",
+                   "disk has at most %llu above min_free_bytes and the space kept for events",
                    (unsigned long long)bytes, (unsigned long long)capacity);
 }
 
@@ -425,8 +425,8 @@ static int admit(struct room *r, const struct room_promise *p, uint64_t stored, 
         return err_set(
             e, ERR_LOW_SPACE,
             "this server has too little free space: the upload needs %llu bytes%s, %llu "
-            "are free above min_free_bytes, the disk reserve and %llu for undelivered files, "
-            "and other uploads reserve %llu",
+            "are free above min_free_bytes, the space kept for events and %llu for undelivered "
+            "files, and other uploads reserve %llu",
             (unsigned long long)bytes, p->copies > 0 ? " with its delivery" : "",
             (unsigned long long)all, (unsigned long long)r->pending.bytes,
             (unsigned long long)r->promised);

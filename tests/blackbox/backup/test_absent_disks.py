@@ -231,3 +231,8 @@ def test_a_directory_may_be_copied_to_another_disk_with_the_data(mounts, make_se
     mounts.mount(machine, mounts.image("new"))
     subprocess.run(["cp", "-a", workdir / "copy", server.data], check=True)
     server.cli("backup", machine / "backup", check=0)
+
+
+def test_a_missing_parent_is_named_and_not_created(server, workdir):
+    message = server.cli("backup", workdir / "2027/01/08", check=1).stderr
+    assert "parent directory" in message and "mount its disk" in message and not (workdir / "2027").exists()

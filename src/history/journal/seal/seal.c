@@ -210,20 +210,19 @@ void sealer_note_failure(struct journal *j, int code, const struct err *e)
         return;
     }
     s->told = s->stopped;
-    bool same = code == ERR_NOT_READY || (s->code == code && strcmp(s->cause, e->text) == 0);
+    bool same = s->code == code && strcmp(s->cause, e->text) == 0;
     s->code = code;
     (void)snprintf(s->cause, sizeof s->cause, "%.255s", e->text);
     mutex_unlock(&s->lock);
-    if (code != ERR_NOT_READY) {
-        metric_add(METRIC_JOURNAL_SEAL_FAILURES, 1);
-    }
+    metric_add(METRIC_JOURNAL_SEAL_FAILURES, 1);
     if (!same) {
         log_line(LOG_ERROR, "journal", "a generation could not be sealed: %s", e->text);
     }
 }
 
-/* 1: sealed one, 0: there is none to be sealed. */
-static int seal_one(struct journal *j, uint32_t keep, struct journal_sealed *out, struct err *e)
+/* 1: sealed one, 0: there is none to be sealed. With `will_wait`, ERR_NOT_READY is no failure. */
+static int seal_one(struct journal *j, uint32_t keep, bool will_wait, struct journal_sealed *out,
+                    struct err *e)
 {
     struct next next;
     struct err local = {0};
@@ -236,7 +235,7 @@ static int seal_one(struct journal *j, uint32_t keep, struct journal_sealed *out
         r = r == 0 ? 1 : r;
     }
     mutex_unlock(&j->sealer.work);
-    if (r < 0) {
+    if (r < 0 && (r != ERR_NOT_READY || !will_wait)) {
         sealer_note_failure(j, r, e);
     }
     return r;
@@ -245,14 +244,14 @@ static int seal_one(struct journal *j, uint32_t keep, struct journal_sealed *out
 int journal_seal_next(struct journal *j, uint32_t keep, struct err *e)
 {
     struct journal_sealed done;
-    return seal_one(j, keep, &done, e);
+    return seal_one(j, keep, true, &done, e);
 }
 
 int journal_seal(struct journal *j, uint32_t keep, journal_sealed_fn *fn, void *ctx, struct err *e)
 {
     struct journal_sealed done;
     int r;
-    while ((r = seal_one(j, keep, &done, e)) == 1) {
+    while ((r = seal_one(j, keep, false, &done, e)) == 1) {
         if (fn != NULL) {
             fn(ctx, &done);
         }

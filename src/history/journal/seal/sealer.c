@@ -16,9 +16,8 @@
 #include "history/journal/internal.h"
 #include "os/os.h"
 
-#define NICE         10
-#define RETRY_NS     UINT64_C(60000000000)
-#define NOT_READY_NS UINT64_C(1000000000)
+#define NICE     10
+#define RETRY_NS UINT64_C(60000000000)
 
 #define SUMMARY_WAIT_NS UINT64_C(100000000)
 #define SUMMARY_TRIES   300 /* half a minute */
@@ -105,9 +104,13 @@ static void *sealer_main(void *arg)
         }
         struct err e = {0};
         int r = journal_seal_next(j, kept(j), &e);
-        mutex_lock(&s->lock);
         waited = r == ERR_NOT_READY ? waited + 1 : 0;
-        if (waited > 0 && waited < SUMMARY_TRIES) {
+        if (waited == SUMMARY_TRIES) {
+            sealer_note_failure(j, r, &e);
+            waited = 0;
+        }
+        mutex_lock(&s->lock);
+        if (waited > 0) {
             rest(s);
         } else if (r <= 0 && s->requests == requests) {
             /* Done or failed. A newer request may have cleared the failure, so it gets an attempt
@@ -211,7 +214,7 @@ static void automatic(struct journal *j)
     }
     /* A failure stays in the status until the retry. */
     if (code != 0 && s->retry_ns == 0) {
-        s->retry_ns = now + (code == ERR_NOT_READY ? NOT_READY_NS : RETRY_NS);
+        s->retry_ns = now + RETRY_NS;
         return;
     }
     s->retry_ns = 0;

@@ -43,7 +43,8 @@ int sealer_check_enabled(struct journal *j, struct err *e) MUST_CHECK;
 /* seal.c: tells of an attempt that failed. */
 void sealer_note_failure(struct journal *j, int code, const struct err *e);
 /* seal.c: one generation, unless it is one of the newest `keep` closed ones. 1: sealed, 0: there is
- * none; ERR_ as journal_seal. */
+ * none; ERR_ as journal_seal. The status omits ERR_NOT_READY: the caller waits and tries again, and
+ * reports a wait that is too long. */
 int journal_seal_next(struct journal *j, uint32_t keep, struct err *e) MUST_CHECK;
 
 #endif

@@ -8,6 +8,7 @@
 
 #include "base/metrics.h"
 #include "history/journal/seal/seal.h"
+#include "history/journal/seal/sealer.h"
 #include "tests/lib/hang.h"
 
 #define BIG 20000 /* three of these fill a generation */
@@ -17,9 +18,13 @@ static atomic_bool closing_fails; /* the tail cannot be renamed */
 static atomic_bool segments_wait; /* the sealer waits where it creates one */
 static atomic_bool sealer_waits;
 static atomic_bool spare_fails; /* there is no space for the next tail */
+static atomic_bool summaries_missing;
 
 static int failing_open(const char *path, int flags, unsigned mode)
 {
+    if (atomic_load(&summaries_missing) && (flags & O_CREAT) == 0 && strstr(path, ".sum")) {
+        return -ENOENT;
+    }
     if (atomic_load(&spare_fails) && strstr(path, "/tail.next") != NULL) {
         return -ENOSPC;
     }
@@ -188,6 +193,20 @@ static void test_automatic(void **state)
     end(&f);
 }
 
+/* The eraser seals a generation that was closed just now, and tries again until it can. */
+static void test_waiting_for_a_summary_is_no_failure(void **state)
+{
+    struct fx f;
+    (void)state;
+    start(&f, 10, 0);
+    atomic_store(&summaries_missing, true);
+    assert_int_equal(journal_seal_next(f.j, 0, &f.e), ERR_NOT_READY);
+    atomic_store(&summaries_missing, false);
+    assert_int_equal(status(&f).code, 0);
+    fx_close(&f);
+    end(&f);
+}
+
 static void test_tail_stays(void **state)
 {
     struct fx f;
@@ -215,6 +234,7 @@ int main(void)
         cmocka_unit_test(test_a_request_during_a_failing_attempt_gets_its_own),
         cmocka_unit_test(test_a_sealed_generation_does_not_hide_the_failure_of_the_tail),
         cmocka_unit_test(test_automatic),
+        cmocka_unit_test(test_waiting_for_a_summary_is_no_failure),
         cmocka_unit_test(test_tail_stays),
     };
     return cmocka_run_group_tests_name("sealer", tests, NULL, NULL);
