@@ -29,7 +29,6 @@ static void put_erasure(struct buf *b, const struct user_erasure *x)
             : waiting               ? "waiting"
                                     : "running");
     jw_cstr(b, "step", steps[x->step == ERASURE_LIFETIME ? ERASURE_PARTS : x->step]);
-    jw_bool(b, "hidden", x->step > ERASURE_TOMBSTONES);
     jw_bool(b, "whole_person", x->whole);
     jw_bool(b, "physical", x->physical);
     jw_uint(b, "ids", (uint64_t)x->count[ERASED_IDS]);
@@ -172,6 +171,7 @@ static int put_report(void *ctx, const struct user_erasure *x, struct slice plac
         *(bool *)call->state = true;
         put_erasure(call->out, x);
         jw_bool(call->out, "matched", has_matched(x));
+        jw_bool(call->out, "hidden", x->step > ERASURE_TOMBSTONES);
         if (x->step == ERASURE_LIFETIME) {
             jw_cstr(call->out, "note",
                     "ClickHouse keeps the replaced parts for about eight minutes by default; the "
@@ -231,7 +231,6 @@ static int list_erasures(struct call *call, struct err *e)
         FIELD(TEXT, "state", "If blocked, fix the cause and repeat the request",              \
               .choices = states),                                                             \
         FIELD(TEXT, "step", "The step in progress", .choices = steps),                        \
-        FIELD(BOOL, "hidden", "Whether no request or query returns the user any more"),       \
         FIELD(BOOL, "whole_person", "False if it erases one distinct id", .column = "whole"), \
         FIELD(BOOL, "physical", "Whether it removes the bytes too"),                          \
         FIELD(INT, "ids", "Distinct ids that it searches for"),                               \
@@ -273,6 +272,7 @@ static const struct field get_input[] = {PATH_FIELD(ID, "erasure_id", "The erasu
 static const struct field get_output[] = {
     ERASURE_FIELDS,
     FIELD(BOOL, "matched", "Whether it has found an event, a profile or a rejected entry so far"),
+    FIELD(BOOL, "hidden", "Whether no request or query returns the user any more"),
     FIELD(TEXT, "note", "Why the step takes minutes, on an external ClickHouse", .optional = true),
     FIELD(OBJECTS, "places", "The report; empty until it is done", .members = place),
     {0}};
