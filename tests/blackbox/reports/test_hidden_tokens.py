@@ -31,7 +31,8 @@ PAGES = {**{f"/reset/{secret}": "/reset/:id" for secret in SECRETS}, **{path: pa
 
 
 def view(path, second):
-    return {"type": "page", "name": path, "anonymousId": "ann", "timestamp": f"2025-03-03T12:{second // 60:02}:{second % 60:02}Z",
+    return {"type": "page", "name": path, "anonymousId": "ann",
+            "timestamp": f"2025-03-03T12:{second // 60:02}:{second % 60:02}Z",
             "context": {"sessionId": path,
                         "page": {"path": path.partition("#")[0], "url": f"https://a.example/{path[1:]}"}}}
 

@@ -60,10 +60,11 @@ def column(rows, name):
 
 def test_a_web_vital_belongs_to_the_page_that_was_measured(server):
     def vitals(url, **values):
-        return event("$web_vitals", "ann", at(2, 2), {"$lib": "web", "$current_url": url, "$pathname": "/next", **values})
+        return event("$web_vitals", "ann", at(2, 2),
+                     {"$lib": "web", "$current_url": url, "$pathname": "/next", **values})
 
-    report = reports_of(server, vitals("https://a.example/slow?x=/1", lcp=9000), vitals("https://a.example/slow", inp=8),
-                        vitals("https://a.example", lcp=700), vitals("", lcp=100))
+    report = reports_of(server, vitals("https://a.example/slow?x=/1", lcp=9000), vitals("", lcp=100),
+                        vitals("https://a.example/slow", inp=8), vitals("https://a.example", lcp=700))
     for name in "$page", "$pathname":
         assert column(report("trend", breakdown=name)["totals"], "events") == {"/slow": 2, "/": 1, "/next": 1}
         totals = report("trend", breakdown=name, sum="lcp")["totals"]

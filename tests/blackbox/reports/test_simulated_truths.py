@@ -74,7 +74,8 @@ def count(people):
             first["persons"] += 1
             first["moved_out" if variant == variants[0] else "moved_in"] += len(variants) > 1
             second["dropped" if not waits else "persons" if min(waits) <= WINDOW_DAYS else "late"] += 1
-    return [[variant, [{name: step[name] for name in FIGURES} for step in steps]] for variant, steps in sorted(rows.items())]
+    return [[variant, [{name: step[name] for name in FIGURES} for step in steps]]
+            for variant, steps in sorted(rows.items())]
 
 
 def verdicts(reports):
@@ -90,7 +91,8 @@ def funnels_of(server, people):
                 "properties": properties}
 
     site = Client(server)
-    events = [event("trial", n, day, variant=variant) for n, (starts, _) in enumerate(people) for day, variant in starts]
+    events = [event("trial", n, day, variant=variant)
+              for n, (starts, _) in enumerate(people) for day, variant in starts]
     events += [event("paid", n, paid) for n, (_, paid) in enumerate(people) if paid is not None]
     for at in range(0, len(events), 2000):
         assert site.request("POST", "/batch", {"api_key": site.token, "batch": events[at:at + 2000]}).status == 200
