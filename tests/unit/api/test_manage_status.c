@@ -111,7 +111,7 @@ static void test_instance(void **state)
     expect_in(&r, "\"queue\":{\"pending\":0,\"pending_bytes\":0,\"quarantined\":0,"
                   "\"pending_mutations\":0,\"rejected\":0,"
                   "\"receipts\":0,\"wal_bytes\":");
-    expect_in(&r, ",\"poisoned\":false,\"no_space\":false,\"cause\":\"\"}");
+    expect_in(&r, ",\"poisoned\":false,\"displaced\":false,\"no_space\":false,\"cause\":\"\"}");
     expect_in(&r, "\"sink\":null,\"engine\":{\"state\":\"off\",\"restarts\":0,\"detail\":\"\"}");
     expect_in(&r, "\"http\":{\"connections\":");
     reply_free(&r);
@@ -406,7 +406,8 @@ static void test_a_poisoned_store(void **state)
     expect(
         k, "-", "GET /readyz", NULL, 503,
         "{\"status\":\"not_ready\",\"cause\":\"store_poisoned\",\"store\":\"queue\",\"detail\":\"");
-    expect(k, "", "GET /api/v1/status", NULL, 200, "\"poisoned\":true,\"no_space\":false,");
+    expect(k, "", "GET /api/v1/status", NULL, 200,
+           "\"poisoned\":true,\"displaced\":false,\"no_space\":false,");
     /* a sync that would work now is not tried */
     expect(k, "", "POST /api/v1/projects/demo/keys", "{\"kind\":\"capture\"}", 503,
            "store_poisoned");
