@@ -42,7 +42,7 @@ def test_the_hostile_profile_changes_the_fixed_settings():
     assert fixed - set(HOSTILE) == {
         "dialect", "use_query_cache", "use_query_condition_cache", "allow_experimental_parallel_reading_from_replicas",
         "output_format_json_escape_forward_slashes", "output_format_parallel_formatting",
-        "input_format_parallel_parsing", "enable_scopes_for_with_statement",
+        "input_format_parallel_parsing", "enable_scopes_for_with_statement", "insert_allow_materialized_columns",
         "date_time_64_output_format_cut_trailing_zeros_align_to_groups_of_thousands"}
 
 

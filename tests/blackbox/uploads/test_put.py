@@ -455,6 +455,9 @@ def test_session_of_a_killed_put(sender, tmp_path):
         assert stat.S_IMODE(session.parent.stat().st_mode) == 0o700
         name, = fake.uploads
         seen = json.loads(session.read_bytes())
+        found = file.stat()
+        assert seen.pop("stamp") == "%d %d.%09d %d.%09d" % (
+            len(BODY), *divmod(found.st_mtime_ns, 10**9), *divmod(found.st_ctime_ns, 10**9))
         assert seen == {"upload_url": f"http://localhost/files/{name}", "object_id": name, "project": "demo",
                         "filename": "data.bin", "checksum": fake.uploads[name].metadata["checksum"].decode(),
                         "size_bytes": len(BODY), "server": str(tmp_path), "file": str(file)}
