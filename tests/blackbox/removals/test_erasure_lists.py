@@ -26,8 +26,9 @@ def test_an_id_that_resembles_a_remaining_user_exits_with_4(client):
     client.send(identify("u42", "0198a8c0-7b1e-7c3a-9f10-5d2e8b7a6c41", set={"email": "Ann@example.org"}),
                 event("Only Events"), identify("bob", "bob-phone", set={"email": "bob@example.org"}))
     client.settle()
-    meant = {"ann@example.org": "u42", '"u42"': "u42", "U42": "u42", "“u42”\u00a0": "u42", "onlyevents": "Only Events"}
-    said = erase(client, *meant, "nobody", '""', check=4).stderr
+    meant = {"ann@example.org": "u42", '"u42"': "u42", "U42": "u42", "“u42”\u00a0": "u42", "onlyevents": "Only Events",
+             '"u42",': "u42", "<ann@example.org>;": "u42", "mailto:ann@example.org": "u42"}
+    said = erase(client, *meant, "nobody", '""', ",", check=4).stderr
     assert {json.loads(given): json.loads(user) for given, user in
             re.findall(r'(".*") erased nobody, but the user (".*") remains', said)} == meant
     assert 'the user "u42" remains' in client.erase("U42", check=4).stderr
