@@ -139,7 +139,8 @@ def test_changed_settings_apply_at_once(server):
     assert "/:page" in [row["value"] for row in site.check(filters={"entry_page": "/:page"})["pages"]]
     site.check(filters={"page": "/docs"})
     assert site.parts() == parts
-    for settings in ({"exclude": {"hosts": ["localhost"], "paths": ["/:page"]}}, {"page_groups": ["/docs/*"]},
+    for settings in ({"exclude": {"hosts": ["localhost"], "paths": ["/:page"]}},
+                     {"page_groups": ["/docs/*", "/:page"]},
                      {"exclude": {"paths": {"starts_with": "/docs"}}, "timezone": "Europe/London"}):
         with site.paused():
             site.set(**settings)
