@@ -141,6 +141,30 @@ const PLAN = {
     views: [''],
     events: ['early'],
   },
+  mistakes: {
+    async run({ act, read }) {
+      for (const id of ['None', 'undefined', 'null', '0']) await act(push('identify', id))
+      await act(`${push('remember', 'false')}, ${push('track', 'anonymous')}`)
+      assert.equal(await read('document.cookie'), '')
+    },
+    views: [''],
+    events: ['anonymous'],
+  },
+  // Nobody scrolls here. A short page is left by a click, and one by Back; the other is short only while it loads.
+  heights: {
+    async run({ act, click, back }) {
+      const height = (pixels) => `document.querySelector('div').style.height = '${pixels}px'`
+      const open = (path, pixels) => act(`history.pushState(null, '', '${path}'), ${height(pixels)}`)
+      await open('short', 0)
+      await click('tallyman')
+      await open('loading', 0)
+      await act(`dispatchEvent(new Event('scroll')), ${height(5000)}`)
+      await click('tallyman')
+      await open('last', 0)
+      await back('/loading')
+    },
+    views: ['', 'short', 'loading', 'last', 'loading'],
+  },
   policy: {
     policy: (url) => `default-src 'none'; script-src ${url}; connect-src ${url}; require-trusted-types-for 'script'`,
     views: [''],
@@ -242,6 +266,9 @@ for (const [browserName, start] of Object.entries(BROWSERS)) {
     assert.deepEqual(of('$autocapture', '/pages/').map((each) => [each.$elements_chain, each.$external_click_url]), [
       ['a:href="/guide.pdf"', undefined], ['a:href="https://partner.example/offer"', 'https://partner.example/offer']])
     assert.equal(of('$pageleave', '/pages/')[0].$prev_pageview_max_scroll_percentage, 0.5)
+    assert.deepEqual(all.filter((each) => each.event === '$pageview' && each.$prev_pageview_pathname?.startsWith('/heights/'))
+      .map((each) => each.$prev_pageview_max_scroll_percentage), [0, 1, 0, 1])
+    assert.match(of('anonymous', '/mistakes/')[0].distinct_id, /^cookieless_/)
     assert.equal(of('$pageleave', '/hidden/shown').length, 2)
     assert.deepEqual(await server.query(`SELECT count() AS views FROM person_events WHERE event = '$pageview'
       AND person_id IN (SELECT person_id FROM persons WHERE JSONExtractString(properties, 'plan') = 'pro')`, 'shop'), [{ views: 2 }])

@@ -61,6 +61,8 @@
   let reading;
   /** The view's scroll depth from 0 to 1, or NaN once it has been sent. */
   let depth = NaN;
+  /** Whether the page could not scroll when it was last measured. It may still grow. @type {boolean} */
+  let fits;
   /** @type {string} */
   let user;
   /** Changes the daily ID after a sign-out. @type {string} */
@@ -100,7 +102,7 @@
     const batch = unsent;
     if (!batch.length) return;
     unsent = [];
-    const body = `{"api_key":${JSON.stringify(key)},"sent_at":"${new Date().toISOString()}","batch":[${batch}]}`;
+    const body = `{"api_key":${JSON.stringify(key)},"sent_at":"${new Date().toJSON()}","batch":[${batch}]}`;
     // A browser allows 64 KiB for all requests that outlive their page, and counts each until its response is read.
     const status = await fetch(new URL('../e/', server), {
       method: 'POST', body, keepalive: body.length < 2e4, credentials: 'omit', referrerPolicy: 'origin',
@@ -160,12 +162,13 @@
 
   function measure() {
     const { scrollHeight, clientHeight, scrollTop } = document.scrollingElement || document.documentElement;
-    depth = Math.max(depth, scrollHeight > clientHeight ? Math.min(1, scrollTop / (scrollHeight - clientHeight)) : 1);
+    fits = scrollHeight <= clientHeight;
+    if (!fits) depth = Math.max(depth, Math.min(1, scrollTop / (scrollHeight - clientHeight)));
   }
 
-  // A view's scroll depth is sent once.
+  // A view's scroll depth is sent once. A page that cannot scroll was seen whole.
   function scrolled() {
-    const found = depth >= 0 ? { $prev_pageview_pathname: page.$pathname, $prev_pageview_max_scroll_percentage: +depth.toFixed(2) } : {};
+    const found = depth >= 0 ? { $prev_pageview_pathname: page.$pathname, $prev_pageview_max_scroll_percentage: +depth.toFixed(2) || +fits } : {};
     depth = NaN;
     return found;
   }
@@ -174,21 +177,21 @@
   function leave() {
     if (!reading || Date.now() - last > 18e5) return;
     reading = false;
-    // A page that cannot scroll was seen whole.
-    if (depth === 0) measure();
+    measure();
     record('$pageleave', scrolled());
   }
 
-  /** @param {unknown} [restored] True if Back has restored the page. A listener gets its event here. */
+  /** @param {boolean} [restored] True if Back has restored the page. */
   function view(restored) {
     if (isIgnored() || document.hidden) return;
     const next = here();
-    if (restored === true || next.$current_url !== page?.$current_url) {
+    if (restored || next.$current_url !== page?.$current_url) {
       // The next view ends this one, unless an earlier $pageleave would.
       if (isNaN(depth)) leave();
       const source = page ? { $referring_domain: location.host, ...scrolled() } : origin(next.$current_url);
       page = next;
       depth = 0;
+      fits = false;
       record('$pageview', source);
     }
     reading = true;
@@ -197,6 +200,8 @@
   /** @param {MouseEvent} event */
   function click(event) {
     if (event.button > 1) return;
+    // Some routers render the next page before they change the address, so view() cannot measure this one.
+    measure();
     /** The elements of HTML and SVG, the document and the window. @type {any[]} */
     const path = event.composedPath();
     const named = path.find((node) => node.dataset?.tallyman);
@@ -236,7 +241,8 @@
     },
     identify(id, values) {
       if (id && typeof id === 'object') throw 'identify needs an ID';
-      id = String(id || '');
+      // A template prints these if nobody is signed in. As an ID, they would make one visitor of all such people.
+      id = String(id || '').replace(/^(undefined|null|none|false|0|guest|anonymous)$/i, '');
       if (id === user && !values) return;
       // Whoever uses this browser next is someone else.
       if (user && !id) {
@@ -248,6 +254,8 @@
       if (id) claim(values);
     },
     remember(agreed) {
+      // A stored 'false' or 'denied' is no consent.
+      if (agreed && agreed !== true) throw 'remember needs true';
       // Safari keeps a script's cookie for only seven days, so each call renews it.
       const old = kept();
       if (old || agreed) keep(agreed && (old || uuid()));
@@ -263,7 +271,7 @@
     try {
       commands[call[0]](call[1], call[2]);
     } catch (error) {
-      console.warn('Tallyman', error);
+      console.warn('Tallyman', call, error);
     }
   }
 
@@ -278,7 +286,7 @@
     view();
     // The Navigation API also sees a router that kept its own reference to pushState.
     if (navigation?.currentEntry) {
-      navigation.addEventListener('currententrychange', view);
+      navigation.addEventListener('currententrychange', (event) => (event.navigationType === 'traverse' && measure(), view()));
     } else {
       for (const method of /** @type {const} */ (['pushState', 'replaceState'])) {
         const original = history[method];
@@ -287,7 +295,7 @@
           view();
         };
       }
-      on('popstate', view);
+      on('popstate', () => (measure(), view()));
     }
     // A phone often discards a hidden page without pagehide.
     const hide = () => (leave(), send());
