@@ -67,14 +67,22 @@ export function decodedPath(path) {
   }
 }
 
+const LETTER = String.raw`[\p{L}\p{M}\p{N}]`;
+/** The tail is the last few characters, or else begins with the last long word. */
+const HEAD_AND_TAIL = new RegExp(
+  String.raw`^(.{7,}?)(?!(?<=${LETTER})${LETTER}|\p{M})(.{6,16}|${LETTER}{6,}.{0,5})$`,
+  'su',
+);
+
 /**
  * One line that loses its middle if it is too long for its box, since paths often differ only at their end.
+ * It is split only between words, because assistive technology reads each box as separate words.
  * @param {string} text
  */
 export function shortened(text) {
   // Two boxes would reverse a text that runs from right to left.
   const isSplit = !/[\p{sc=Arabic}\p{sc=Hebrew}]/u.test(text);
-  const [, head = text, tail] = (isSplit && /^(.{10,}?)(\P{M}.{5,15})$/su.exec(text)) || [];
+  const [, head = text, tail] = (isSplit && HEAD_AND_TAIL.exec(text)) || [];
   return h('span', { class: 'shortened' }, h('span', {}, head), tail && h('span', {}, tail));
 }
 
