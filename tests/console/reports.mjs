@@ -137,6 +137,8 @@ test('Refresh, a change and signing out clear the memory, but a query does not',
   await click('Sign out');
   await see('Or paste a service key');
   await signIn();
+  // The start page, Projects, makes a report request of its own.
+  await page.locator('[data-visitors=site]:not(:has(.pending))').waitFor();
   assert.equal(await reopen(4), 1);
   assert.deepEqual(await page.evaluate(() => Object.keys(localStorage).filter((key) => localStorage[key].includes('visitors'))), []);
 });

@@ -7,10 +7,11 @@ import { after, before, test } from 'node:test';
 import { audit, browser, click, open, page, see, server, signIn, until, work } from './fixture.mjs';
 
 const card = page.locator('.card').filter({ hasText: 'Upload a file' });
+const clientChoice = page.getByRole('combobox', { name: 'Client' });
 let token;
 
 async function runExample(client) {
-  await page.getByLabel('Client').selectOption(client);
+  await clientChoice.selectOption(client);
   const text = await card.locator('pre').textContent();
   const env = { ...process.env, TALLYMAN_TOKEN: token, XDG_STATE_HOME: work,
     PATH: `${path.dirname(process.env.TALLYMAN)}:${process.env.PATH}` };
@@ -37,7 +38,7 @@ test('with the defaults, put and curl upload, and tus-js-client is told what to 
   await runExample('tallyman put');
   await runExample('curl');
   await audit('upload-examples');
-  await page.getByLabel('Client').selectOption('tus-js-client');
+  await clientChoice.selectOption('tus-js-client');
   await see('requires a BLAKE3 checksum', card);
 });
 
@@ -45,7 +46,7 @@ test('once checksums are optional, tus-js-client uploads too', async () => {
   await click('Change destination');
   await page.getByLabel('must declare a BLAKE3 checksum').uncheck();
   await click('Save destination');
-  await see('Optional');
+  await see(/^Optional$/);
   await runExample('tus-js-client');
   await runExample('curl');
 });
