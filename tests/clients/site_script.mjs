@@ -239,6 +239,8 @@ for (const [browserName, start] of Object.entries(BROWSERS)) {
       }
       const tab = await browser.newTab()
       await tab.goto(`${url}/${name}/${visit.start ?? ''}`)
+      // A click before the script has started is not recorded.
+      if (visit.run) await until(`the script has started for ${name}`, () => tab.evaluate('Boolean(window.tallyman?.started)'))
       await visit.run?.(actionsOf(tab))
       const arrived = () => stored(`${name} has sent ${[...views, ...events]}`, (all) =>
         all.filter(({ event, $pathname: path }) => path.startsWith(`/${name}/`) && event !== '$pageleave').length >= views.length + events.length)
