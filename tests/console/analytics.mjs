@@ -392,7 +392,12 @@ export function analyticsTests() {
 
   test('reports are saved, shown as charts, opened and deleted', async () => {
     async function save(name, route, replace) {
-      if (route) await open(`projects/store/${route}`);
+      if (route) {
+        // The earlier report has a Save button too, until the new page replaces it.
+        const earlier = await page.getByRole('button', { name: 'Save', exact: true }).first().elementHandle();
+        await open(`projects/store/${route}`);
+        await earlier.waitForElementState('hidden');
+      }
       await click('Save');
       await page.getByLabel('Name', { exact: true }).fill(name);
       if (replace) await see(`Saving replaces this report, “${name}”`, dialog);
