@@ -2,6 +2,7 @@
 import contextlib
 import http.client
 import json
+import re
 import resource
 import socket
 import ssl
@@ -117,7 +118,9 @@ def test_many_stalled_clients_behind_a_proxy_leave_room_for_others(make_server, 
     site = Site(make_server(*PATIENT, "--connections-max", "100", "--trusted-proxies", OTHER), stack)
     for client in range(20):
         site.stall(6, f"X-Forwarded-For: 192.0.2.{client}\r\nContent-Length: {MIB}\r\n\r\n{{", OTHER)
-    wait_for(lambda: site.held_mib() >= 95)
+    # Over TCP, this request would be refused while the stalled clients' headers are still unread.
+    wait_for(lambda: int(re.search(rb"^tallyman_http_body_bytes_in_flight (\d+)",
+                                   site.server.get("/metrics", unix=True).body, re.M)[1]) >= 95 * MIB)
     statuses = [site.post("/batch", site.body(1, 10), {"X-Forwarded-For": "198.51.100.1"}) for _ in range(24)]
     assert statuses == [200] * 24
 
