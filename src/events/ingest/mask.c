@@ -104,6 +104,90 @@ static bool find_parameters(const struct spelling *s, char *text, const char *en
     return found;
 }
 
+/* ---- a password before the host ---- */
+
+/* What follows a URL's scheme. In a URL that is itself a parameter, it is percent-encoded. */
+static const struct scheme_end {
+    struct slice text;
+    bool is_encoded;
+} scheme_ends[] = {
+    {{"://", 3}, false}, {{":\\/\\/", 5}, false}, {{":%2f%2f", 7}, true}, {{"%3a%2f%2f", 9}, true}};
+
+/* If the text starts with `mark` and two hex digits, sets *c to their byte. */
+static bool read_escape(const char *at, const char *end, struct slice mark, uint8_t *c)
+{
+    if ((size_t)(end - at) < mark.len + 2 || !begins_with(at, end, mark) ||
+        hex_digit(at[mark.len]) < 0 || hex_digit(at[mark.len + 1]) < 0) {
+        return false;
+    }
+    *c = (uint8_t)(16 * hex_digit(at[mark.len]) + hex_digit(at[mark.len + 1]));
+    return true;
+}
+
+/* Moves past one character of a URL's authority and returns it, or returns 0 at its end. */
+static uint8_t take_authority_character(char **at, const char *end, bool is_encoded)
+{
+    uint8_t c = *at < end ? (uint8_t)**at : 0;
+    size_t bytes = read_escape(*at, end, SLICE("\\u00"), &c) ? 6 : 1;
+
+    if (is_encoded && c == '&') {
+        return 0;
+    }
+    bytes = is_encoded && read_escape(*at, end, SLICE("%"), &c) ? 3 : bytes;
+    if (c <= ' ' || memchr("/?#\"<>\\", c, 7) != nullptr) {
+        return 0;
+    }
+    *at += bytes;
+    return c;
+}
+
+/* As in ?next=http://localhost:3000&email=ann@example.org, which has no password. */
+static bool is_port_before_other_text(char *at, const char *end, bool is_encoded)
+{
+    size_t digits = 0;
+    uint8_t c;
+
+    while ((c = take_authority_character(&at, end, is_encoded)) >= '0' && c <= '9') {
+        digits++;
+    }
+    return digits > 0 && memchr("&,;|)]'+", c, 8) != nullptr;
+}
+
+/* The user's name may be an email address, and the password reaches to the last @. */
+static bool find_password(char *at, const char *end, bool is_encoded, bool overwrite)
+{
+    uint8_t c;
+
+    do {
+        c = take_authority_character(&at, end, is_encoded);
+    } while (ascii_alnum_or((char)c, "._~%+$@-"));
+    if (c != ':' || is_port_before_other_text(at, end, is_encoded)) {
+        return false;
+    }
+    char *start = at, *stop = at;
+    for (char *from = at; (c = take_authority_character(&at, end, is_encoded)) != 0; from = at) {
+        stop = c == '@' ? from : stop;
+    }
+    if (overwrite) {
+        memset(start, '*', (size_t)(stop - start));
+    }
+    return stop > start;
+}
+
+static bool find_passwords(const struct scheme_end *s, char *text, const char *end, bool overwrite)
+{
+    size_t lead = s->text.ptr[0] == ':'; /* JSON has too many colons to search for one */
+    bool found = false;
+
+    for (char *at = text; (at = memchr(at, s->text.ptr[lead], (size_t)(end - at))) != nullptr;
+         at++) {
+        if ((size_t)(at - text) >= lead && begins_with(at - lead, end, s->text)) {
+            found |= find_password(at - lead + s->text.len, end, s->is_encoded, overwrite);
+        }
+    }
+    return found;
+}
+
 /* ---- JSON Web Tokens ---- */
 
 static char *pass_base64(char *at, const char *end)
@@ -158,6 +242,9 @@ static bool find_tokens(char *text, const char *end, bool overwrite)
 
     for (size_t i = 0; i < sizeof spellings / sizeof *spellings; i++) {
         found |= find_parameters(&spellings[i], text, end, overwrite);
+    }
+    for (size_t i = 0; i < sizeof scheme_ends / sizeof *scheme_ends; i++) {
+        found |= find_passwords(&scheme_ends[i], text, end, overwrite);
     }
     return find_jwts(text, end, overwrite) || found;
 }

@@ -4,12 +4,15 @@
 #include "base/hash.h"
 #include "base/text.h"
 
+static constexpr size_t CODE_CHARS_MIN = 4;
+static constexpr size_t PASSWORD_CHARS_MIN = 6;
 static constexpr size_t TOKEN_CHARS_MIN = 8;
 static constexpr size_t RANDOM_CHARS_MIN = 16;
 /* The longest runs in words. */
 static constexpr size_t CONSONANTS_MAX = 4;
 static constexpr size_t DIGITS_MAX = 8;
 static constexpr size_t ACRONYM_MAX = 4;
+static constexpr size_t YEAR_DIGITS = 4;
 
 /* ---- names ---- */
 
@@ -48,14 +51,42 @@ static bool mentions_password(struct slice name)
     return false;
 }
 
-/* As in new_password2 or user[password][confirm]. */
-static bool names_password_field(struct slice name)
+/* Removes what forms add to a field's name, as in password2 or user[password][confirm]. */
+static struct slice field_stem(struct slice name)
 {
     while (cut_any_ending(&name, WORDS("confirmation", "confirm", "repeat", "again", "verify",
                                        "new", "old", "current", "%5b", "%5d", "%255b", "%255d", "[",
                                        "]", "_", "-", ".", "1", "2"))) {
     }
+    return name;
+}
+
+static bool names_password_field(struct slice name)
+{
+    name = field_stem(name);
     return cut_any_ending(&name, WORDS("password", "passwort", "passwd", "pwd"));
+}
+
+/* As in pass, new_pass2 or user[pass], but not in bypass or season_pass. */
+static bool names_pass(struct slice name)
+{
+    name = field_stem(name);
+    if (!cut_ending(&name, "pass")) {
+        return false;
+    }
+    name = field_stem(name);
+    return name.len == 0 || cut_any_ending(&name, WORDS("user", "login", "account", "admin", "db"));
+}
+
+/* As in totp, otpCode or user[otp_attempt]. */
+static bool names_one_time_password(struct slice name)
+{
+    if (cut_ending(&name, "passcode")) {
+        return true;
+    }
+    (void)cut_any_ending(&name, WORDS("code", "attempt"));
+    name = field_stem(name);
+    return cut_ending(&name, "otp");
 }
 
 enum secret_kind secret_kind_of(struct slice name)
@@ -72,6 +103,12 @@ enum secret_kind secret_kind_of(struct slice name)
     }
     if (mentions_password(name)) {
         return names_password_field(name) ? SECRET_PASSWORD : SECRET_ABOUT_PASSWORD;
+    }
+    if (names_pass(name)) {
+        return SECRET_PASSWORD_OR_TICKET;
+    }
+    if (names_one_time_password(name)) {
+        return SECRET_ONE_TIME_PASSWORD;
     }
     if (cut_any_ending(&name, WORDS("signature", "sig"))) {
         return SECRET_SIGNATURE;
@@ -93,8 +130,20 @@ struct shape {
     size_t length, count[CHARACTER_KINDS];
     size_t words, numbers, vowels, rare_letters;
     bool is_hexadecimal;
-    bool has_odd_run; /* of consonants, of digits, or of capitals inside a name in camel case */
+    bool has_odd_run;    /* of consonants, of digits, or of capitals inside a name in camel case */
+    bool has_symbol;     /* of those that passwords have, and prose seldom */
+    bool has_odd_number; /* directly after a letter, or longer than a year */
 };
+
+static bool starts_with_symbol(struct slice text)
+{
+    int c = text.ptr[0];
+
+    if (c == '%' && text.len >= 3 && hex_digit(text.ptr[1]) >= 0 && hex_digit(text.ptr[2]) >= 0) {
+        c = 16 * hex_digit(text.ptr[1]) + hex_digit(text.ptr[2]);
+    }
+    return memchr("!#$&*?@^", c, 8) != nullptr;
+}
 
 /* Removes the first character. An escape counts as one. */
 static enum character take_character(struct slice *text)
@@ -119,6 +168,7 @@ static struct shape shape_of(struct slice value)
     size_t run = 0, consonants = 0;
 
     for (; value.len > 0; s.length++) {
+        s.has_symbol |= starts_with_symbol(value);
         int lower = ascii_lower(value.ptr[0]);
         enum character kind = take_character(&value);
         bool is_letter = kind <= CAPITAL,
@@ -138,6 +188,7 @@ static struct shape shape_of(struct slice value)
         s.is_hexadecimal &= !is_letter || lower <= 'f';
         s.has_odd_run |= consonants > CONSONANTS_MAX || (kind == DIGIT && run > DIGITS_MAX) ||
                          (kind == CAPITAL && before_run == SMALL && run > ACRONYM_MAX);
+        s.has_odd_number |= kind == DIGIT && (previous <= CAPITAL || run > YEAR_DIGITS);
         previous = kind;
     }
     return s;
@@ -152,6 +203,12 @@ static bool is_words(const struct shape *s)
     return !s->is_hexadecimal && !s->has_odd_run && s->count[OTHER] == 0 &&
            s->numbers <= (s->count[SEPARATOR] > 0 ? 2 : 1) && s->rare_letters <= 1 + letters / 20 &&
            2 * letters >= 7 * s->words && 5 * s->vowels >= letters;
+}
+
+static bool is_jumble(const struct shape *s)
+{
+    return s->length >= PASSWORD_CHARS_MIN && s->count[SEPARATOR] + s->count[OTHER] == 0 &&
+           !is_words(s);
 }
 
 /* Says something about a password, as in show_password=1 or WordPress's password=changed. */
@@ -173,6 +230,12 @@ bool secret_is_value(enum secret_kind kind, struct slice value)
         return s.length > 0 && !is_flag(value);
     case SECRET_ABOUT_PASSWORD:
         return s.count[SMALL] + s.count[SEPARATOR] < s.length && !is_flag(value);
+    case SECRET_PASSWORD_OR_TICKET:
+        return s.length >= PASSWORD_CHARS_MIN &&
+               (s.has_symbol || s.has_odd_number ||
+                (s.count[CAPITAL] > 1 && s.count[SMALL] > 0 && is_jumble(&s)));
+    case SECRET_ONE_TIME_PASSWORD:
+        return s.length >= CODE_CHARS_MIN && (s.count[DIGIT] > 1 || is_jumble(&s));
     case SECRET_TOKEN:
         return s.length >= TOKEN_CHARS_MIN;
     case SECRET_TOKEN_OR_WORD:

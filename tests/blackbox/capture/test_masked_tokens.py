@@ -31,7 +31,27 @@ URLS = [*(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
         *(f"/?{name}={value}" for name in ("code", "sortKey") for value in (
             "BLACKFRIDAY2026SALE", "XK7Q2M9PLW4ZT8RV", "createdAtDescending", "summer-sale-2026", "SpringLaunch2026",
             "blackfriday2026sale", "WELCOME-BACK-15-OFF", "Winter%20Sale%202026", "newsletter_20261127",
-            "price.amountUSD.desc"))]
+            "price.amountUSD.desc")),
+        *(f"/?{name}=<hunter2>&a=1" for name in (
+            "pass", "PASS", "pass1", "user_pass", "user%5Bpass%5D", "newPass", "pass_confirm", "db_pass")),
+        *(f"/?pass=<{value}>" for value in ("Summer2026", "123456", "secret%21", "why%3Fnot", "p@ssword", "xKfTqLmZ", TOKEN)),
+        *(f"/?pass={value}" for value in (
+            "day", "2", "VIP", "weekend", "PREMIUM", "30days", "7-day", "summer-2026", "Ski+Day", "dayPass", "VIPpass",
+            "Early%20Bird", "Fl%C3%BCela", "day%2Cweek", "undefined", "")),
+        *(f"/?{name}={value}" for name in ("bypass", "compass", "season_pass", "boardingPass", "passenger", "pass_id")
+          for value in ("gold", "LH123456")),
+        *(f"/?{name}=<493817>&a=1" for name in ("otp", "totp", "email_otp", "otpCode", "u[otp_attempt]", "passcode")),
+        "/?otp=<4938>", "/?otp=<493-817>", "/?otp=<KQMZTW>", "/?otp=<a7k2x9>", "/?next=%2F%3Fotp%3D<493817>%26a%3D1",
+        *(f"/?otp={value}" for value in ("1", "true", "sent", "required", "EXPIRED", "by_sms", "2fa", "step2")),
+        "/?otp_sent=1700000000", "/?zipcode=49381",
+        "https://ann:<secret>@a.example/", "see postgres://app:<1234>@db:5432/shop now", "redis://:<a>@[::1]",
+        "smtp://ann@b.example:<p@ss:w&rd%2Fé>@a.example/@ann", "https://a:<b>@a.example https://c:<d>@a.example",
+        "/?next=https%3A%2F%2Fann%3A<a%2521>%40a.example%2F%40ann", "/?next=https:%2F%2Fann:<abc>@a.example&to=a@b",
+        "https://ann@a.example/", "https://ann:@a.example/", "https://a.example/@ann", "https://a.example/a:b@c",
+        *(f"http://{host}{rest}" for host in ("a.example", "localhost:3000", "[::1]:3000") for rest in (
+            "/@ann", "?to=ann@b.example", "#a:b@c", "&email=ann@b.example", ",mailto:ann@b.example", " ann@b.example")),
+        "/?next=http%3A%2F%2Flocalhost%3A3000%2F%40ann", "/?next=http%3A%2F%2Fa.example%3A80&email=ann%40b.example",
+        "mailto:ann@b.example", "git@a.example:ann/shop.git", "f@http://localhost:3000:1:2\ng@http://localhost:3000"]
 
 
 @pytest.fixture(scope="module")
@@ -49,6 +69,15 @@ def test_only_long_random_values_of_listed_names_are_masked(shared):
     project = shared.project()
     project.batch([project.event(properties={"url": url.replace("<", "").replace(">", "")}) for url in URLS])
     assert [json.loads(row["properties"])["url"] for row in project.rows()] == [masked(url) for url in URLS]
+
+
+def test_a_password_before_the_host_is_masked_in_escaped_json(shared):
+    project = shared.project()
+    body = json.dumps(project.event(properties={"url": "https://ann:a=b@a.example/a:b@c"}))
+    for escaped in body.replace("/", r"\/"), body.replace("=", r"\u003d"):
+        assert shared.post("/e", escaped.encode()).status == 200
+    assert [json.loads(row["properties"])["url"] for row in project.rows()] == [
+        f"https://ann:{'*' * length}@a.example/a:b@c" for length in (3, 8)]
 
 
 @pytest.mark.parametrize("letters, length, missed", [

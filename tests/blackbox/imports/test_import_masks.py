@@ -59,6 +59,16 @@ def test_a_converted_row_is_masked_and_keeps_its_uuid(shared, text, identity):
     assert MASKED in row["properties"] and SECRET not in json.dumps(row) and row["uuid"] == identity
 
 
+@pytest.mark.parametrize("url, identity", [(f"https://ann:{SECRET}@a.example/", "6793a732-3e4f-8e39-afdc-2a0a955a39d2"),
+                                           (f"/?pass={SECRET}", "465c5ba2-644a-83e2-b1b6-cccfe16d147e"),
+                                           (f"/?otp={SECRET}", "72738b53-30f4-8740-816a-1b3de77c5c99")])
+def test_every_kind_of_password_keeps_the_uuid_of_0_11_0(shared, url, identity):
+    project = shared.project()
+    assert load(shared, project, lines([mixpanel("e", "u", insert_id=None, current_url=url)])) == (1, 0, 0)
+    row = project.row()
+    assert url.replace(SECRET, "*" * len(SECRET)) in row["properties"] and row["uuid"] == identity
+
+
 def test_rows_that_differ_only_in_a_secret_stay_two_events(shared):
     text = line(properties={"url": URL})
     for flags in [], ["--id", "url"]:
