@@ -7,6 +7,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "events/clickhouse/clickhouse.h"
 #include "store/disk_reserve.h"
 
 #define NO_SPACE_MESSAGE "the server has no space left; nothing was stored"
@@ -56,7 +57,8 @@ int call_authorize_request(struct manage *m, const struct operation *op,
     return call_authorize(m, op, &request->caller, project_of(op, request, name), e);
 }
 
-static const char *public_message(struct call_result *result, const struct err *e)
+static const char *public_message(const struct manage *m, struct call_result *result,
+                                  const struct err *e)
 {
     switch (result->code) {
     case ERR_NO_SPACE:
@@ -72,10 +74,16 @@ static const char *public_message(struct call_result *result, const struct err *
         return e->text;
     case ERR_STORE_BUSY:
         return "the store is catching up; nothing was stored";
+    case ERR_ENGINE_UNAVAILABLE:
+        if (clickhouse_is_starting(m->clickhouse)) {
+            result->header = "Retry-After";
+            result->header_value = "1";
+        }
+        return e->text;
     default:
         break;
     }
-    if (err_status(result->code) < 500 || result->code == ERR_ENGINE_UNAVAILABLE) {
+    if (err_status(result->code) < 500) {
         return e->text;
     }
     log_line(LOG_ERROR, "manage", "a request failed: %s (%s)", e->text, err_name(result->code));
@@ -97,7 +105,8 @@ static void finish(struct call *call, int code, const struct err *e)
         result.message = "out of memory for the response";
     }
     if (result.code != 0) {
-        result.message = result.message != NULL ? result.message : public_message(&result, e);
+        result.message =
+            result.message != NULL ? result.message : public_message(call->m, &result, e);
         result.status = result.code == ERR_NO_SPACE ? 503 : err_status(result.code);
         buf_clear(&result.body);
         buf_put(&result.body, call->error_members.ptr,

@@ -172,3 +172,18 @@ def test_a_restore_or_a_jump_of_the_clock_holds_the_retention(make_server, workd
     assert json.loads(site.cli("set", "--days", "70", "--yes", "--json").stdout)["events"] == 3
     site.wait([0, 10, 50])
     assert site.problems() == []
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("command", [["preview"], ["set", "--yes"]])
+def test_a_command_right_after_the_start_waits_for_the_engine(make_server, command):
+    client = Client(make_server())
+    result = client.server.cli("event-retention", *command, client.name, "--days", "30", "--json", check=0)
+    assert json.loads(result.stdout)["events"] == 0
+
+
+def test_a_command_does_not_wait_for_an_engine_that_has_failed(make_server, workdir):
+    (workdir / "broken.so").write_text("no library")
+    client = Client(make_server("--engine-library", str(workdir / "broken.so")))
+    result = client.server.cli("event-retention", "preview", client.name, "--days", "30", "--retry", "1d", check=1)
+    assert "engine_unavailable" in result.stderr
