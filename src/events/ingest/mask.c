@@ -243,7 +243,9 @@ static bool find_tokens(char *text, const char *end, bool overwrite)
     for (size_t i = 0; i < sizeof spellings / sizeof *spellings; i++) {
         found |= find_parameters(&spellings[i], text, end, overwrite);
     }
-    for (size_t i = 0; i < sizeof scheme_ends / sizeof *scheme_ends; i++) {
+    bool has_at_sign = memchr(text, '@', (size_t)(end - text)) != nullptr ||
+                       memmem(text, (size_t)(end - text), "%40", 3) != nullptr;
+    for (size_t i = 0; has_at_sign && i < sizeof scheme_ends / sizeof *scheme_ends; i++) {
         found |= find_passwords(&scheme_ends[i], text, end, overwrite);
     }
     return find_jwts(text, end, overwrite) || found;
