@@ -383,9 +383,10 @@ static int run(struct parser *p, const struct args *args)
     }
     if (c->op->effect == EFFECT_DESTRUCTIVE && !c->style->no_confirmation) {
         bool confirmed = find_slot(p, "yes")->given;
+        int code = c->style->explain != NULL ? c->style->explain(c, confirmed) : EXIT_DONE;
 
-        if (c->style->explain != NULL) {
-            c->style->explain(c, confirmed);
+        if (code != EXIT_DONE) {
+            return code;
         }
         if (!confirmed && !confirm(c)) {
             return EXIT_USAGE;

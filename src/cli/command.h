@@ -36,8 +36,9 @@ struct command_style {
     const struct arg_option
         *options;                  /* end with {0}; each replaces an input's option of its name */
     int (*run)(struct command *c); /* instead of command_run */
-    /* Says what will be deleted, before the confirmation; `confirmed` if --yes was given. */
-    void (*explain)(struct command *c, bool confirmed);
+    /* Says what will be deleted, before the confirmation; `confirmed` if --yes was given.
+     * Any exit code but EXIT_DONE ends the command. */
+    int (*explain)(struct command *c, bool confirmed);
     bool (*print)(struct slice body); /* false if the response is malformed */
     api_row_fn *print_row;            /* of a paged list */
     bool no_retry, no_confirmation;

@@ -2,8 +2,6 @@
 #include "cli/command.h"
 #include "json/read.h"
 
-static int preview_code = EXIT_DONE;
-
 static void explain_pipelines(const struct command *c, struct slice ids, const char *kind,
                               const char *effect)
 {
@@ -16,18 +14,18 @@ static void explain_pipelines(const struct command *c, struct slice ids, const c
     }
 }
 
-static void explain_set(struct command *c, bool confirmed)
+static int explain_set(struct command *c, bool confirmed)
 {
     struct command preview = {.op = operation_find("preview-event-retention"), .target = c->target};
     struct client_answer response;
 
     if (confirmed) { /* the response has the count */
-        return;
+        return EXIT_DONE;
     }
     *command_value(&preview, "id") = *command_value(c, "id");
     *command_value(&preview, "days") = *command_value(c, "days");
-    preview_code = command_send(&preview, &response);
-    if (preview_code == EXIT_DONE) {
+    int code = command_send(&preview, &response);
+    if (code == EXIT_DONE) {
         struct slice body = buf_slice(&response.body), warning = api_text(body, "warning");
         struct slice events = api_text(body, "events"), time = api_text(body, "received_before");
 
@@ -45,13 +43,8 @@ static void explain_set(struct command *c, bool confirmed)
             "has yet to send some of those days, and the deletion does not wait for it");
     }
     client_answer_free(&response);
-}
-
-/* A confirmation without the count is not enough. */
-static int run_set(struct command *c)
-{
-    return preview_code == EXIT_DONE ? command_run(c) : preview_code;
+    return code;
 }
 
 const struct command_style event_retention_styles[] = {
-    {"set-event-retention", .explain = explain_set, .run = run_set}, {0}};
+    {"set-event-retention", .explain = explain_set}, {0}};

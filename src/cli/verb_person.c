@@ -49,13 +49,14 @@ static int build(struct command *c)
     return EXIT_DONE;
 }
 
-static void explain_rebuild(struct command *c, bool confirmed)
+static int explain_rebuild(struct command *c, bool confirmed)
 {
     if (!confirmed) {
         output_error(c->target.verb,
                      "manual changes and imported persons are lost, and so are the values and "
                      "links from expired or deleted events");
     }
+    return EXIT_DONE;
 }
 
 static bool print_persons(struct slice body)

@@ -529,25 +529,27 @@ static void show_linked_ids(struct command *c, const char *user)
     client_answer_free(&response);
 }
 
-static void explain_user(struct command *c, bool confirmed)
+static int explain_user(struct command *c, bool confirmed)
 {
     const char *by = *command_value(c, "by");
 
     if (confirmed || (by != NULL && strcmp(by, "distinct_id") == 0)) {
-        return;
+        return EXIT_DONE;
     }
     for (unsigned i = 0; i <= c->more_count; i++) {
         if (strcmp(user_operand(c, i), "-") != 0) {
             show_linked_ids(c, user_operand(c, i));
         }
     }
+    return EXIT_DONE;
 }
 
-static void explain_events(struct command *c, bool confirmed)
+static int explain_events(struct command *c, bool confirmed)
 {
     if (!confirmed && command_has(c, "person_id")) {
         show_linked_ids(c, *command_value(c, "person_id"));
     }
+    return EXIT_DONE;
 }
 
 const struct command_style person_erase_styles[] = {

@@ -271,7 +271,7 @@ static bool call_quietly(const struct client_target *target, const struct client
 }
 
 /* Names the destinations. A failure is reported only to an operator who has yet to confirm. */
-static void explain_delete(struct command *c, bool confirmed)
+static int explain_delete(struct command *c, bool confirmed)
 {
     struct client_target target = c->target;
     struct client_answer response = {0};
@@ -317,6 +317,7 @@ static void explain_delete(struct command *c, bool confirmed)
     }
     client_answer_free(&response);
     buf_free(&path);
+    return EXIT_DONE;
 }
 
 static bool needs_review(const struct client_answer *response)

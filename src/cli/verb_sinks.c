@@ -159,8 +159,6 @@ static int run(struct command *c)
 
 /* ---- sinks adopt ---- */
 
-static int preview_code = EXIT_DONE;
-
 static int ask_server(const struct command *c, const char *operation,
                       struct client_answer *response)
 {
@@ -190,17 +188,17 @@ static bool explain_removals(struct command *c, struct slice status)
     return any;
 }
 
-static void explain_adopt(struct command *c, bool confirmed)
+static int explain_adopt(struct command *c, bool confirmed)
 {
     struct client_answer sinks = {0}, check = {0}, status = {0};
 
     /* The server searches the whole table before it responds. */
     c->target.timeout_s = c->target.timeout_s == CLIENT_TIMEOUT_S ? 86400 : c->target.timeout_s;
     if (confirmed) { /* the response has the counts */
-        return;
+        return EXIT_DONE;
     }
-    preview_code = ask_server(c, "get-sinks", &sinks);
-    if (preview_code == EXIT_DONE) {
+    int code = ask_server(c, "get-sinks", &sinks);
+    if (code == EXIT_DONE) {
         struct slice table = api_text(buf_slice(&sinks.body), "table");
         struct command once = {.target = c->target};
 
@@ -210,23 +208,18 @@ static void explain_adopt(struct command *c, bool confirmed)
                      (int)table.len, table.ptr);
         once.target.retry_s = 0;
         bool counted = ask_server(&once, "check-engine", &check) == EXIT_DONE;
-        preview_code = ask_server(c, "get-status", &status);
-        if (preview_code == EXIT_DONE && !counted) {
+        code = ask_server(c, "get-status", &status);
+        if (code == EXIT_DONE && !counted) {
             output_error(c->target.verb, "could not count what that deletes; if delivery is "
                                          "blocked, run `tallyman sinks pause` and try again");
-        } else if (preview_code == EXIT_DONE && !explain_removals(c, buf_slice(&status.body))) {
+        } else if (code == EXIT_DONE && !explain_removals(c, buf_slice(&status.body))) {
             output_error(c->target.verb, "the status lists nothing that waits for this");
         }
     }
     client_answer_free(&sinks);
     client_answer_free(&check);
     client_answer_free(&status);
-}
-
-/* A confirmation without the table's name is not enough. */
-static int run_adopt(struct command *c)
-{
-    return preview_code == EXIT_DONE ? command_run(c) : preview_code;
+    return code;
 }
 
 const struct command_style sinks_styles[] = {
@@ -237,7 +230,7 @@ const struct command_style sinks_styles[] = {
              "with other\nfiles but no data is refused with exit code 1.\n"},
     {"resume-sinks", .run = run, .print = print_resumed},
     {"wait-for-sinks", .print = print_state},
-    {"adopt-clickhouse-table", .explain = explain_adopt, .run = run_adopt, .print = print_adopted,
+    {"adopt-clickhouse-table", .explain = explain_adopt, .print = print_adopted,
      .help =
          "A missing table is created. Events that were already delivered are not sent again.\n"
          "Recorded deletions, erasures and retentions then apply to it. The command counts what\n"
