@@ -18,11 +18,12 @@
 
 #include <curl/curl.h>
 
+#include "base/backoff.h"
 #include "base/ensure.h"
-#include "base/text.h"
 #include "client/client_internal.h"
 #include "config/config.h"
 #include "net/outbound.h"
+#include "net/retry_after.h"
 #include "os/os.h"
 #include "term/interrupt.h"
 #include "term/output.h"
@@ -51,46 +52,31 @@ struct attempt {
     curl_off_t moved;     /* bytes, both ways */
     uint64_t moved_at_ns; /* when that last grew */
     bool has_retry_after;
-    uint64_t retry_after_s;
+    uint64_t retry_after_ms;
     char error[CURL_ERROR_SIZE];
 };
 
-uint64_t client_retry_after_s(struct slice value, uint64_t otherwise)
+const char *client_header(const struct client *c, const char *name)
 {
-    uint64_t v;
-    return text_number(slice_trim(value), 9, &v) ? v : otherwise;
+    struct curl_header *header;
+    bool found = curl_easy_header(c->curl, name, 0, CURLH_HEADER, -1, &header) == CURLHE_OK;
+    return found ? header->value : "";
 }
 
-static size_t on_header(char *p, size_t size, size_t n, void *ctx)
+static void read_headers(struct attempt *t)
 {
-    struct attempt *t = ctx;
-    static const char name[] = "retry-after:";
-    static const char delivery[] = "tallyman-delivery:";
-    static const char cursor[] = "tallyman-cursor: unknown";
-    static const char rollback[] = "tallyman-rolled-back: true";
-    static const char snapshot[] = "tallyman-snapshot-through:";
-    size_t len = size * n, skip = sizeof delivery - 1;
-    if (len >= sizeof cursor - 1 && strncasecmp(p, cursor, sizeof cursor - 1) == 0) {
-        t->answer->cursor_unknown = true;
+    const struct client *c = t->client;
+    struct client_answer *a = t->answer;
+    a->cursor_unknown = strcasecmp(client_header(c, "Tallyman-Cursor"), "unknown") == 0;
+    a->rolled_back = strcasecmp(client_header(c, "Tallyman-Rolled-Back"), "true") == 0;
+    (void)snprintf(a->snapshot_through, sizeof a->snapshot_through, "%s",
+                   client_header(c, "Tallyman-Snapshot-Through"));
+    (void)snprintf(a->delivery, sizeof a->delivery, "%s", client_header(c, "Tallyman-Delivery"));
+    struct slice wait = slice_cstr(client_header(c, "Retry-After"));
+    t->has_retry_after = wait.len > 0;
+    if (t->has_retry_after && !retry_after_parse_ms(wait, os_clock_real_ms(), &t->retry_after_ms)) {
+        t->retry_after_ms = 1000;
     }
-    if (len >= sizeof rollback - 1 && strncasecmp(p, rollback, sizeof rollback - 1) == 0) {
-        t->answer->rolled_back = true;
-    }
-    if (len >= sizeof snapshot - 1 && strncasecmp(p, snapshot, sizeof snapshot - 1) == 0) {
-        struct slice id = slice_trim(slice_from(slice_of(p, len), sizeof snapshot - 1));
-        (void)snprintf(t->answer->snapshot_through, sizeof t->answer->snapshot_through, "%.*s",
-                       (int)id.len, id.ptr);
-    }
-    if (len > skip && strncasecmp(p, delivery, skip) == 0) {
-        (void)snprintf(t->answer->delivery, sizeof t->answer->delivery, "%.*s", (int)(len - skip),
-                       p + skip);
-    }
-    if (len >= sizeof name - 1 && strncasecmp(p, name, sizeof name - 1) == 0) {
-        t->has_retry_after = true;
-        t->retry_after_s =
-            client_retry_after_s(slice_of(p + sizeof name - 1, len - (sizeof name - 1)), 1);
-    }
-    return len;
 }
 
 static size_t on_body(char *p, size_t size, size_t n, void *ctx)
@@ -98,6 +84,9 @@ static size_t on_body(char *p, size_t size, size_t n, void *ctx)
     struct attempt *t = ctx;
     size_t len = size * n;
     if (t->req->sink != NULL && outbound_status(t->client->curl) == 200) {
+        if (!t->sunk) {
+            read_headers(t);
+        }
         t->sunk = true;
         t->stopped = !t->req->sink(t->req->sink_ctx, slice_of(p, len));
         return t->stopped ? CURL_WRITEFUNC_ERROR : len;
@@ -142,7 +131,6 @@ static bool set_request(struct client *c, struct attempt *t, const char *url,
     const struct outbound_request common = {.url = url,
                                             .headers = headers,
                                             .error = t->error,
-                                            .on_header = on_header,
                                             .on_body = on_body,
                                             .on_progress = on_progress,
                                             .ctx = t};
@@ -257,6 +245,7 @@ static enum outcome try_once(struct client *c, struct attempt *t, struct err *e)
     if (headers != NULL && !url.failed && set_request(c, t, url.ptr, headers)) {
         r = curl_easy_perform(c->curl);
         t->answer->status = outbound_status(c->curl);
+        read_headers(t);
         out = classify(t, r, t->answer->status);
         const char *why = t->silent             ? "the request timed out"
                           : t->too_big          ? "the response exceeds this client's size limit"
@@ -282,16 +271,12 @@ static enum outcome try_once(struct client *c, struct attempt *t, struct err *e)
 static uint64_t next_pause_ms(const struct client *c, const struct attempt *t, enum outcome out,
                               unsigned tries)
 {
-    uint64_t ms = PAUSE_FIRST_MS;
-    for (unsigned i = 1; i < tries && ms < PAUSE_MAX_MS; i++) {
-        ms *= 2;
-    }
-    ms = ms > PAUSE_MAX_MS ? PAUSE_MAX_MS : ms;
+    uint64_t ms = backoff_ms(tries, PAUSE_FIRST_MS, PAUSE_MAX_MS);
     if (t->sunk) {
         return UINT64_MAX;
     }
     if (out == BUSY) {
-        return t->has_retry_after && t->retry_after_s > 0 ? t->retry_after_s * 1000 : ms;
+        return t->retry_after_ms > 0 ? t->retry_after_ms : ms;
     }
     bool again =
         (out == LOST && t->req->repeatable) || (out == ABSENT && t->req->repeatable && c->answered);

@@ -106,8 +106,4 @@ bool client_answer_is(const struct client_answer *answer, unsigned status, const
 /* "data/tallyman.sock" or the URL; for messages. */
 const char *client_where(const struct client *c);
 
-/* Retry-After in seconds: decimal digits with optional white space around them; anything else (a
- * date) is `otherwise`. */
-uint64_t client_retry_after_s(struct slice value, uint64_t otherwise);
-
 #endif

@@ -23,6 +23,8 @@ struct client {
 /* Resets the handle, which keeps its connection, and configures it. Fills in the request's socket,
  * user agent and connect timeout. */
 bool client_configure(struct client *c, struct outbound_request request);
+/* A header of the final response, or "". It lasts until the handle is reset. */
+const char *client_header(const struct client *c, const char *name);
 
 /* How a try failed. ABSENT: nobody listens, or no TLS session with who does; no request was sent.
  * LOST: reset, early end, silence. BROKEN: what came is no HTTP. */

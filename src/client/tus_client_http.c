@@ -11,7 +11,6 @@
  * Failures are answers. Nothing is written. */
 #include <stdio.h>
 #include <string.h>
-#include <strings.h>
 
 #include "base/ensure.h"
 #include "client/client_internal.h"
@@ -41,63 +40,32 @@ struct exchange {
     char error[CURL_ERROR_SIZE];
 };
 
-static void forget_headers(struct tus_answer *a)
-{
-    a->has_offset = false;
-    a->has_length = false;
-    a->has_retry_after = false;
-    a->given_up = false;
-    a->location[0] = '\0';
-    a->expires[0] = '\0';
-    buf_clear(&a->receipt);
-}
-
 /* Too long to be one: as if it were not there, so that what needs it says so. */
-static void copy_value(struct slice value, char *out, size_t size)
+static void copy_value(const char *value, char *out, size_t size)
 {
-    size_t n = value.len < size && memchr(value.ptr, '\0', value.len) == NULL ? value.len : 0;
-    memcpy(out, value.ptr, n);
-    out[n] = '\0';
+    (void)snprintf(out, size, "%s", strlen(value) < size ? value : "");
 }
 
-static void take_header(struct tus_answer *a, struct slice name, struct slice value)
+static void read_headers(const struct client *c, struct tus_answer *a)
 {
-#define IS(text) (name.len == sizeof(text) - 1 && strncasecmp(name.ptr, text, name.len) == 0)
-    if (IS("Upload-Offset")) {
-        a->has_offset = tus_client_number(value, &a->offset);
-    } else if (IS("Upload-Length")) {
-        a->has_length = tus_client_number(value, &a->length);
-    } else if (IS("Retry-After")) {
-        a->has_retry_after = retry_after_parse_ms(value, os_clock_real_ms(), &a->retry_after_ms);
-    } else if (IS("Tus-Max-Size")) {
-        (void)tus_client_number(value, &a->max_size);
-    } else if (IS("Location")) {
-        copy_value(value, a->location, sizeof a->location);
-    } else if (IS("Upload-Expires")) {
-        copy_value(value, a->expires, sizeof a->expires);
-    } else if (IS("Artifact-Given-Up")) {
-        a->given_up = true;
-    } else if (IS("Artifact-Receipt")) {
-        buf_clear(&a->receipt);
-        buf_put_slice(&a->receipt, value);
-    }
-#undef IS
+    a->has_offset = tus_client_number(slice_cstr(client_header(c, "Upload-Offset")), &a->offset);
+    a->has_length = tus_client_number(slice_cstr(client_header(c, "Upload-Length")), &a->length);
+    a->has_retry_after = retry_after_parse_ms(slice_cstr(client_header(c, "Retry-After")),
+                                              os_clock_real_ms(), &a->retry_after_ms);
+    (void)tus_client_number(slice_cstr(client_header(c, "Tus-Max-Size")), &a->max_size);
+    copy_value(client_header(c, "Location"), a->location, sizeof a->location);
+    copy_value(client_header(c, "Upload-Expires"), a->expires, sizeof a->expires);
+    a->given_up = client_header(c, "Artifact-Given-Up")[0] != '\0';
+    buf_put_cstr(&a->receipt, client_header(c, "Artifact-Receipt"));
 }
 
 static size_t on_header(char *p, size_t size, size_t n, void *ctx)
 {
     struct exchange *x = ctx;
-    const struct slice line = slice_of(p, size * n);
-    const char *colon = memchr(line.ptr, ':', line.len);
-    if (slice_starts(line, SLICE("HTTP/"))) {
-        forget_headers(x->answer); /* those of a 100 do not count */
-    } else if (slice_trim(line).len == 0) {
+    if (slice_trim(slice_of(p, size * n)).len == 0) {
         x->head_done = outbound_status(x->client->curl) >= 200;
-    } else if (colon != NULL) {
-        size_t len = (size_t)(colon - line.ptr);
-        take_header(x->answer, slice_of(line.ptr, len), slice_trim(slice_from(line, len + 1)));
     }
-    return line.len;
+    return size * n;
 }
 
 static size_t on_body(char *p, size_t size, size_t n, void *ctx)
@@ -204,6 +172,7 @@ static enum tus_outcome judge(struct exchange *x, CURLcode r)
     static const enum tus_outcome of[] = {
         [CLIENT_ABSENT] = TUS_ABSENT, [CLIENT_LOST] = TUS_LOST, [CLIENT_BROKEN] = TUS_BROKEN};
     struct tus_answer *a = x->answer;
+    read_headers(x->client, a);
     a->status = outbound_status(x->client->curl);
     a->moved_ns = x->moved > 0 ? x->moved_at_ns : 0;
     a->all_sent = x->req->content != NULL && x->at == x->end;

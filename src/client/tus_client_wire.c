@@ -12,6 +12,7 @@
 
 #include <curl/curl.h>
 
+#include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/text.h"
 #include "client/tus_client_internal.h"
@@ -155,11 +156,7 @@ bool tus_client_number(struct slice value, uint64_t *out)
 
 uint64_t tus_wait_ms(unsigned tries, bool lost, uint32_t random)
 {
-    uint64_t ms = lost ? WAIT_FIRST_LOST_MS : WAIT_FIRST_MS;
-    for (unsigned i = 1; i < tries && ms < WAIT_MAX_MS; i++) {
-        ms *= 2;
-    }
-    ms = ms > WAIT_MAX_MS ? WAIT_MAX_MS : ms;
+    uint64_t ms = backoff_ms(tries, lost ? WAIT_FIRST_LOST_MS : WAIT_FIRST_MS, WAIT_MAX_MS);
     return ms / 2 + random % (ms / 2 + 1);
 }
 

@@ -36,20 +36,6 @@ static void test_query(void **state)
     buf_free(&q);
 }
 
-static void test_retry_after(void **state)
-{
-    (void)state;
-    assert_int_equal(client_retry_after_s(SLICE(" 7\r\n"), 1), 7);
-    assert_int_equal(client_retry_after_s(SLICE("0"), 1), 0);
-    assert_int_equal(client_retry_after_s(SLICE("60"), 1), 60);
-    assert_int_equal(client_retry_after_s(SLICE("999999999"), 1), 999999999);
-    assert_int_equal(client_retry_after_s(SLICE("9999999999"), 1), 1);
-    assert_int_equal(client_retry_after_s(SLICE("-5"), 1), 1);
-    assert_int_equal(client_retry_after_s(SLICE("1.5"), 1), 1);
-    assert_int_equal(client_retry_after_s(SLICE(""), 3), 3);
-    assert_int_equal(client_retry_after_s(SLICE("Wed, 21 Oct 2015 07:28:00 GMT"), 2), 2);
-}
-
 static int open_target(struct client **c, const char *data, const char *url, const char *file,
                        struct err *e)
 {
@@ -408,7 +394,7 @@ int main(void)
     (void)unsetenv("TALLYMAN_TOKEN");
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_query),
-        cmocka_unit_test(test_retry_after),
+
         cmocka_unit_test(test_targets),
         cmocka_unit_test(test_long_socket_path),
         cmocka_unit_test(test_token_of_environment),

@@ -158,6 +158,8 @@ static void test_retry_after(void **state)
     assert_int_equal(ms, 60000);
     assert_true(retry_after_parse_ms(SLICE("0"), now, &ms));
     assert_int_equal(ms, 0);
+    assert_true(retry_after_parse_ms(SLICE("999999999\r\n"), now, &ms));
+    assert_int_equal(ms, UINT64_C(999999999000));
     /* The three spellings of HTTP. */
     static const char *const dates[] = {"Sun, 06 Nov 1994 08:49:47 GMT",
                                         "Sunday, 06-Nov-94 08:49:47 GMT",
