@@ -1,12 +1,17 @@
 """A row's bounce rate and session length are the totals of the traffic report that selects only that row."""
 import contextlib
 import csv
+import os
+import pty
+import subprocess
 
 import pytest
 from both_engines import EAGER, engines, serving
+from conftest import BINARY
 from mutation_client import Client
 from sample_visits import ORIGINS, Sample
 from session_checks import LISTS, LISTS_WITH_RATES, RATES, STORED, too_many_events
+from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.costly
 PERIOD = {"from": "2025-03-10", "to": "2025-04-08", "timezone": "Europe/Berlin"}
@@ -100,3 +105,15 @@ def test_the_command_prints_them_as_last_columns(site):
     assert ["PAGES", "VISITORS", "COUNT"] in lines
     assert list(csv.reader(analyze("--format", "csv", "--table", "referrers")))[:2] == [
         ["value", "visitors", "count", *RATES], expected]
+
+
+def test_a_terminal_shows_the_bounce_rate_in_percent(site):
+    row = site.call("get-traffic", "traffic", 200, PERIOD)["referrers"][0]
+    screen, terminal = pty.openpty()
+    with open(screen) as lines:
+        subprocess.run([BINARY, "analyze", "traffic", site.name, "--table", "referrers", "--data", site.server.data,
+                        *(f"--{name}={value}" for name, value in PERIOD.items())],
+                       stdout=terminal, check=True, timeout=HANG_SECONDS)
+        os.close(terminal)
+        assert [lines.readline().split()[-2:] for _ in range(2)] == [
+            ["BOUNCE_RATE", "SESSION_SECONDS"], [f"{row['bounce_rate']:.0%}", str(row["session_seconds"])]]
