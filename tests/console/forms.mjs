@@ -228,7 +228,7 @@ test('messages name what the page shows', async () => {
   await click('Save');
   await page.getByLabel('Name', { exact: true }).fill('Taken ');
   await click('Save report');
-  await see(/^Another report has this name\. Choose another name/, dialog);
+  await see(/^A saved report has this name\. Choose another name/, dialog);
   await page.getByLabel('Name', { exact: true }).fill('Mine');
   await click('Save report');
   await dialog.waitFor({ state: 'detached' });
@@ -238,7 +238,7 @@ test('messages name what the page shows', async () => {
   await audit('save-own-name');
   await page.getByLabel('Name', { exact: true }).fill('Taken');
   await click('Save report');
-  await see(/^Another report has this name/, dialog);
+  await see(/^A saved report has this name/, dialog);
   await page.getByLabel('Replace another report').check();
   await click('Save report');
   await dialog.waitFor({ state: 'detached' });

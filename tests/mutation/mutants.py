@@ -1027,7 +1027,7 @@ MUTANTS = [
      [("src/auth/caller.h", "SCOPE_REPORTS_READ) && !caller_has(caller, SCOPE_QUERY_READ)", "SCOPE_REPORTS_READ) && false")],
      ["operations"]),
     ("viewer-lists-persons", "a shared link lists names and email addresses",
-     [("src/api/reports/analysis.c", '"list_persons",', "")], ["person lists"]),
+     [("src/api/reports/analysis.c", '{"list_persons", "listing persons"},', "")], ["person lists"]),
     ("viewer-sees-paths-of-clicks", "a shared link shows a path that the site masks in its views",
      [("src/api/reports/analyses.c", "= !of_view &&", "= of_view &&")], ["viewed pages"]),
     ("viewer-sees-names-of-views", "a breakdown by event shows a path that names a Segment page call",

@@ -107,7 +107,7 @@ static int prepare_service_key(struct call *call, struct err *e)
         }
     }
     if (key->scopes == 0) {
-        return err_set(e, ERR_INVALID_KEY, "a service key needs scopes");
+        return err_set(e, ERR_INVALID_KEY, "a service key needs at least one scope");
     }
     int r = check_grantable(call->caller, key->scopes, e);
     return r != 0 ? r : prepare_sources(call, e);

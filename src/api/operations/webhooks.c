@@ -140,7 +140,8 @@ static int store_settings(struct call *call, const char *new_sources, struct err
 
     if (source_find(((struct pipeline_call *)call->state)->row.source) == &artifacts_source &&
         names->number > 0) {
-        return err_set(e, ERR_INVALID_REQUEST, "names does not apply to the source artifacts");
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "a webhook for delivered files cannot be limited to names");
     }
     jw_object(&call->scratch, NULL);
     webhook_put_sources(call, new_sources); /* first, so that readable names come with them */

@@ -141,11 +141,13 @@ static int count_days(const struct call *call, int64_t *last, int64_t *days, str
     *days = *last - first + 1;
     /* Today in the time zone may be tomorrow in UTC. */
     if (*days < (call_input(call, "to")->given ? 1 : 0)) {
-        return err_set(e, ERR_INVALID_REQUEST, "from must not be after %s",
-                       call_input(call, "to")->given ? "to" : "today, unless you also give to");
+        return err_set(e, ERR_INVALID_REQUEST,
+                       call_input(call, "to")->given
+                           ? "the first day is after the last day"
+                           : "the first day is in the future, so the period needs a last day");
     }
     if (*days > ANALYSIS_DAYS_MAX) {
-        return err_set(e, ERR_INVALID_REQUEST, "from and to must span 1 to %d days",
+        return err_set(e, ERR_INVALID_REQUEST, "a period must span 1 to %d days",
                        ANALYSIS_DAYS_MAX);
     }
     return 0;
@@ -264,9 +266,15 @@ int analysis_refuse_viewer(const struct call *call, const char *what, struct err
 
 static int check_rights(const struct call *call, struct err *e)
 {
-    static const char *const closed[] = {
-        "person_filters", "person_breakdown", "list_dropped", "list_persons", "sum",
-        "exact",          "count_by"};
+    static const struct {
+        const char *field, *action;
+    } closed[] = {{"person_filters", "reading profile values"},
+                  {"person_breakdown", "reading profile values"},
+                  {"list_dropped", "listing persons"},
+                  {"list_persons", "listing persons"},
+                  {"sum", "measuring a property"},
+                  {"exact", "counting exactly"},
+                  {"count_by", "counting accounts"}};
 
     for (const struct field *f = call->op->input; f->name != NULL; f++) {
         const struct input *input = call_input(call, f->name);
@@ -274,7 +282,8 @@ static int check_rights(const struct call *call, struct err *e)
                                           : input->given && !slice_eq(input->text, SLICE("{}"));
 
         for (size_t i = 0; used && i < sizeof closed / sizeof *closed; i++) {
-            if (strcmp(f->name, closed[i]) == 0 && analysis_refuse_viewer(call, f->name, e) != 0) {
+            if (strcmp(f->name, closed[i].field) == 0 &&
+                analysis_refuse_viewer(call, closed[i].action, e) != 0) {
                 return e->code;
             }
         }

@@ -252,7 +252,7 @@ static int put_bound(struct buf *sql, const struct filter *f, const struct filte
     if (f->mode == FILTER_ANY && bounds->lower <= bounds->upper) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "an exclusion cannot be a range: each operator is a rule of its own, so "
-                       "these two would leave out numbers of every size");
+                       "these two would leave out every number");
     }
     buf_printf(sql, "ifNull(ifNotFinite(toFloat64OrNull(%s), NULL) %s toFloat64('%s'), 0)",
                f->subject, op->sign, text);

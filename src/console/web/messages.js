@@ -24,15 +24,15 @@ const FIELDS = new Map(
   }),
 );
 
-/** Whole phrases only, since a message can quote the user's own names. @type {[RegExp, string][]} */
-const PHRASES = [
+/**
+ * For advice that differs between the API and the console. Whole phrases only, since a message can quote the user's
+ * own names. test_console_messages.py makes the server send each.
+ * @type {[RegExp, string][]}
+ */
+export const PHRASES = [
   [/^artifacts\.identifier: it or remote_name must/, 'identifier: it must'],
   [/^artifacts\.(?=\w+: )/, ''],
-  [/^(\w+): the sink internet_archive /, '$1: the Internet Archive '],
-  [/^(\w+): the sink s3 /, '$1: an S3 bucket '],
-  [/ and, in identifier, (?=\{\{)/, ' and '],
   [/; null keeps the files forever$/, '; leave it empty to keep them'],
-  [/^a service key needs scopes$/, 'tick at least one scope'],
   [/^pattern (\d+) of page_groups/, 'pattern $1'],
   [
     /^write a host in lower case.*/,
@@ -42,28 +42,8 @@ const PHRASES = [
     /^write a page group, or a path.*/,
     'write a page group, or a path without a host or *. For everything below a path, choose “starts with” and /admin/.',
   ],
-  [
-    /^an exclusion cannot be a range.*/,
-    'an exclusion cannot be a range: each is a rule of its own, so these two would leave out every number',
-  ],
-  [/^another query has this name/, 'a saved query has this name'],
   [/; set replace to overwrite it$/, '. Choose another name, or tick “Replace” to overwrite it.'],
-  [
-    /^names does not apply to the source artifacts/,
-    'a webhook for delivered files cannot be limited to names',
-  ],
   [/create a webhook with sources \(--sources\)$/, 'enter them under “History sources”'],
-  [/^from must not be after .*/, 'the first day is after the last day, or in the future'],
-  [/^from and to must span/, 'a period must span'],
-  [/^(person_breakdown|person_filters) needs the scope/, 'reading profile values needs the scope'],
-  [/^count_by needs the scope/, 'counting accounts needs the scope'],
-  [/^exact needs the scope/, 'counting exactly needs the scope'],
-  [/^sum needs the scope/, 'measuring a property needs the scope'],
-  [/ but not a filter or count_by$/, ' but not a filter or an account'],
-  [
-    /^event_breakdown cannot be combined with .*|^give either breakdown or .*/,
-    'a report can have only one breakdown',
-  ],
   [
     /; person_breakdown reads profile values/,
     '; if it is in the profile, break down by “Profile value…”',

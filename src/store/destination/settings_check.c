@@ -54,11 +54,11 @@ static bool clean_path(const char *path)
 static int check_archive(const struct artifact_sink *to, struct err *e)
 {
     if (to->directory[0] != '\0') {
-        return say(e, "directory", "the sink internet_archive does not use it");
+        return say(e, "directory", "the Internet Archive does not use it");
     }
     if (to->credentials_file[0] == '\0') {
         return say(e, "credentials_file",
-                   "the sink internet_archive requires it: the path of a file with the access key "
+                   "the Internet Archive requires it: the path of a file with the access key "
                    "and the secret");
     }
     if (!clean_path(to->credentials_file)) {
@@ -66,7 +66,7 @@ static int check_archive(const struct artifact_sink *to, struct err *e)
                    "it must be an absolute path without \".\", \"..\" or \"//\"");
     }
     return to->identifier[0] == '\0' ? say(e, "identifier",
-                                           "the sink internet_archive requires it, such as "
+                                           "the Internet Archive requires it, such as "
                                            "\"{{PROJECT}}-{{PACKAGE_ID_SHORT}}\"")
                                      : 0;
 }
@@ -90,7 +90,7 @@ static int check_s3(const struct artifact_sink *to, struct err *e)
     struct err why = {0};
 
     if (to->directory[0] != '\0') {
-        return say(e, "directory", "the sink s3 does not use it");
+        return say(e, "directory", "an S3 bucket does not use it");
     }
     if (s3_location_check(&to->s3, &why) != 0) {
         return err_set(e, ERR_INVALID_PROJECT, "artifacts.%.250s", why.text);
@@ -98,7 +98,7 @@ static int check_s3(const struct artifact_sink *to, struct err *e)
     return clean_path(to->credentials_file)
                ? 0
                : say(e, "credentials_file",
-                     "the sink s3 needs an absolute path without \".\", \"..\" or \"//\"");
+                     "an S3 bucket needs an absolute path without \".\", \"..\" or \"//\"");
 }
 
 static bool merges(const struct artifact_sink *to)
@@ -115,7 +115,7 @@ static int check_packager(const struct artifact_sink *to, struct err *e)
         return say(e, "packager", "it must be \"identity\" or \"mergewarc\"");
     }
     if (to->withhold_receipt && (merges(to) || strcmp(to->sink, DESTINATION_S3) != 0)) {
-        return say(e, "receipt_after", "\"verified\" needs the sink s3 and the packager identity");
+        return say(e, "receipt_after", "\"verified\" needs an S3 bucket and the packager identity");
     }
     if (merges(to) != (to->package_target > 0)) {
         return say(e, "package_target", what);
@@ -166,7 +166,7 @@ static int check_placeholders(const char *member, struct slice text, struct err 
         e, ERR_INVALID_PROJECT,
         "artifacts.%.100s: %.*s is not a placeholder; valid ones are {{PROJECT}}, {{OBJECT_ID}}, "
         "{{PACKAGE_ID}}, {{PACKAGE_ID_SHORT}}, {{FILENAME}}, {{PACKAGE_FILENAME}}, {{DATE}} "
-        "and, in identifier, {{UPLOAD.KEY}}",
+        "and {{UPLOAD.KEY}}",
         member, bad.len > 40 ? 40 : (int)bad.len, bad.ptr);
 }
 
@@ -177,7 +177,7 @@ static int check_s3_value(const char *member, struct slice name, unsigned index,
     struct slice key;
 
     if (index > 0) {
-        return say(e, member, "the sink s3 takes one value for each name");
+        return say(e, member, "an S3 bucket takes one value for each name");
     }
     if (slice_starts(name, SLICE("x-amz-"))) {
         return say(e, member,

@@ -34,7 +34,7 @@ int saved_query_put(struct store *s, const struct saved_query *q, bool replace, 
         return r;
     }
     if (found[DIFFERS] != 0 && !replace) {
-        return err_set(e, ERR_CONFLICT, "another %s has this name; set replace to overwrite it",
+        return err_set(e, ERR_CONFLICT, "a saved %s has this name; set replace to overwrite it",
                        noun_of(q));
     }
     if (found[OTHERS] >= most) {

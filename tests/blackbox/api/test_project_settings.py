@@ -100,7 +100,7 @@ def test_every_setting(door):
     (("set", "--retention", "1d"), 2, "PROJECT is missing"),
     (("show", "x", "--retention", "1d"), 2, "--retention is an option of `project create`, not of `project show`"),
     (("set", "x", "--retention", "1d"), 1, "there is no such project"),
-    (("create", "x", "--credentials-file", "k"), 1, "artifacts.identifier: the sink internet_archive requires it"),
+    (("create", "x", "--credentials-file", "k"), 1, "artifacts.identifier: the Internet Archive requires it"),
     (("create", "x", "--credentials-file", "data/k", "--identifier", ITEM), 1, "is inside the data directory"),
     (("create", "x", "--credentials-file", "k", "--identifier", "{{DATES}}"), 1, "artifacts.identifier: {{DATES}} is not a placeholder"),
     (("create", "x", "--credentials-file", "k", "--identifier", ITEM, "--metadata", "title=ok", "--metadata", "title={{X}}"), 1,

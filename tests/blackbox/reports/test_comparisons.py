@@ -130,7 +130,7 @@ def test_wrong_requests_name_their_cause(client):
               for bound in ("", "1,5", "0x10", "inf", "1e999", "1') OR ('1", "9" * 41, [1], None, True)),
             ({"events": []}, "events must"), ({"events": list(map(str, range(21)))}, "20"),
             ({"events": ["a", "a"]}, "twice"), ({"events": ["a"], "event": "b"}, "either event or events"),
-            ({"event_breakdown": True, "breakdown": "plan"}, "cannot be combined")]:
+            ({"event_breakdown": True, "breakdown": "plan"}, "only one breakdown")]:
         assert cause in analyze(client, "trend", request, 400)["message"]
     assert "compares numbers" in analyze(client, "traffic", {"filters": {"channel": {"lt": 1}}}, 400)["message"]
     for rules, cause in [({"hosts": {"gt": 1}}, "compares numbers"), ({"paths": {"gt": 1}}, "compares numbers"),

@@ -100,7 +100,7 @@ def test_a_viewer_gets_no_list_and_none_is_saved(site):
     key = site.key("reports:read")
     for kind, request in (("trend", {}), ("funnel", {"steps": ["a", "b"]}), ("retention", {})):
         response = site.request("POST", kind, PERIOD | request | {"list_persons": True}, key)
-        assert response.status == 403 and "list_persons needs the scope query:read" in response.json["message"]
+        assert response.status == 403 and "listing persons needs the scope query:read" in response.json["message"]
     response = site.request("POST", "saved-reports", {"name": "a", "kind": "trend", "request": {"list_persons": True}})
     assert response.status == 400 and "cannot have list_persons" in response.json["message"]
 

@@ -250,7 +250,7 @@ def test_the_catalog_names_the_types_of_groups(site):
 
 @pytest.mark.parametrize("kind, request_, cause", [
     ("funnel", TRIAL | {"late": True}, "late needs list_persons"),
-    ("trend", {"count_by": "$first_channel"}, "not a filter or count_by"),
+    ("trend", {"count_by": "$first_channel"}, "not a filter or an account"),
     ("trend", {"filters": {"$first_channel": "paid"}}, "a breakdown, but not a filter"),
     ("retention", {"breakdown": "$week"}, "takes interval"),
     ("funnel", TRIAL | {"filters": {"$month": "2025-03-01"}}, "only be a funnel's breakdown"),

@@ -211,7 +211,7 @@ static void test_change(void **state)
            "artifacts.identifier: it or remote_name must contain");
     change(k, "{\"metadata\":{\"title\":\"x\"}}", 400, "artifacts.metadata: the sink directory");
     change(k, "{\"directory\":\"/none/such\"}", 400, "No such file or directory");
-    change(k, "{\"sink\":\"internet_archive\"}", 400, "artifacts.directory: the sink internet_");
+    change(k, "{\"sink\":\"internet_archive\"}", 400, "artifacts.directory: the Internet Archive");
     change(k,
            "{\"sink\":\"internet_archive\",\"directory\":null,\"credentials_file\":\"/none/keys\","
            "\"metadata\":{\"b\":\"{{DATE}}\",\"a\":[\"x\",\"y\"]},\"retention\":null}",

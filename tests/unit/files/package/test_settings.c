@@ -386,10 +386,10 @@ static void test_members(void **state)
                "artifacts.directory: it must be an abs");
     expect_bad("{" DIRECTORY ",\"credentials_file\":\"/k\"}", "artifacts.credentials_file: the");
     expect_bad("{" DIRECTORY ",\"metadata\":{\"a\":\"b\"}}", "artifacts.metadata: the sink dir");
-    expect_bad("{" ARCHIVE ",\"directory\":\"/srv\"}", "artifacts.directory: the sink internet_a");
+    expect_bad("{" ARCHIVE ",\"directory\":\"/srv\"}", "artifacts.directory: the Internet Archive");
     expect_bad("{\"sink\":\"internet_archive\"}", "artifacts.credentials_file: the sink inter");
     expect_bad("{\"sink\":\"internet_archive\",\"credentials_file\":\"/k\"}",
-               "artifacts.identifier: the sink internet_archive requires it");
+               "artifacts.identifier: the Internet Archive requires it");
     static const char *const paths[] = {"k",     "/",   "//k", "/a/../k", "/a/./k",
                                         "/a//k", "/a/", "/.",  "/.."};
     for (size_t i = 0; i < sizeof paths / sizeof *paths; i++) {
