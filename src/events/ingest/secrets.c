@@ -137,7 +137,7 @@ struct shape {
 
 static bool starts_with_symbol(struct slice text)
 {
-    int c = text.ptr[0];
+    int c = (unsigned char)text.ptr[0];
 
     if (c == '%' && text.len >= 3 && hex_digit(text.ptr[1]) >= 0 && hex_digit(text.ptr[2]) >= 0) {
         c = 16 * hex_digit(text.ptr[1]) + hex_digit(text.ptr[2]);

@@ -34,7 +34,8 @@ URLS = [*(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
             "price.amountUSD.desc")),
         *(f"/?{name}=<hunter2>&a=1" for name in (
             "pass", "PASS", "pass1", "user_pass", "user%5Bpass%5D", "newPass", "pass_confirm", "db_pass")),
-        *(f"/?pass=<{value}>" for value in ("Summer2026", "123456", "secret%21", "why%3Fnot", "p@ssword", "xKfTqLmZ", TOKEN)),
+        *(f"/?pass=<{value}>" for value in (
+            "Summer2026", "123456", "secret%21", "why%3Fnot", "p@ssword", "xKfTqLmZ", TOKEN)),
         *(f"/?pass={value}" for value in (
             "day", "2", "VIP", "weekend", "PREMIUM", "30days", "7-day", "summer-2026", "Ski+Day", "dayPass", "VIPpass",
             "Early%20Bird", "Fl%C3%BCela", "day%2Cweek", "undefined", "")),

@@ -387,7 +387,8 @@ static void test_members(void **state)
     expect_bad("{" DIRECTORY ",\"credentials_file\":\"/k\"}", "artifacts.credentials_file: the");
     expect_bad("{" DIRECTORY ",\"metadata\":{\"a\":\"b\"}}", "artifacts.metadata: the sink dir");
     expect_bad("{" ARCHIVE ",\"directory\":\"/srv\"}", "artifacts.directory: the Internet Archive");
-    expect_bad("{\"sink\":\"internet_archive\"}", "artifacts.credentials_file: the sink inter");
+    expect_bad("{\"sink\":\"internet_archive\"}",
+               "artifacts.credentials_file: the Internet Archive");
     expect_bad("{\"sink\":\"internet_archive\",\"credentials_file\":\"/k\"}",
                "artifacts.identifier: the Internet Archive requires it");
     static const char *const paths[] = {"k",     "/",   "//k", "/a/../k", "/a/./k",
