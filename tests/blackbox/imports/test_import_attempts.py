@@ -165,7 +165,7 @@ def test_the_statements_of_the_page_remove_one_import_and_nothing_else(engine):
         site.correct(wrong[1]["uuid"], {"event": "corrected", "distinct_id": "u", "timestamp": "2024-01-31T00:00:00Z"})
         server.settle()
         first, *_, last = sorted(row["received_at"] for row in wrong)
-        condition = re.search('condition="(.*)"', PAGE)[1].replace("bakery", site.name)
+        condition = re.search('condition="(.*)"', PAGE)[1].replace("cafe", site.name)
         condition = condition.replace("$first", first).replace("$last", last)
         count, deletion = (text.replace("$condition", condition) for text in re.findall('engine "(.*)"', PAGE))
         assert sum(map(int, re.findall(r"events: (\d+)", sql(count)))) == 39
@@ -192,7 +192,7 @@ def test_a_recurring_export_continues_after_one_import_is_undone(client, ids, ma
     assert load(client, monthly_orders(1, 2, amount=200), *ids)[0] == (5, 5, 0)
     client.settle()
     first, *_, last = sorted(row["received_at"] for row in client.view("events") if "2024-02" in row["timestamp"])
-    condition = re.search('condition="(.*)"', PAGE)[1].replace("bakery", client.name)
+    condition = re.search('condition="(.*)"', PAGE)[1].replace("cafe", client.name)
     condition = condition.replace("$first", first).replace("$last", last)
     client.server.sql(re.findall('engine "(.*)"', PAGE)[1].replace("$condition", condition))
     client.server.settle()
