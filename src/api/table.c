@@ -19,6 +19,7 @@
     X(events) \
     X(import_check) \
     X(erase_user) \
+    X(missed_users) \
     X(mutations) \
     X(person_build) \
     X(person_refusals) \

@@ -1,74 +1,72 @@
-/* Asks with one query for as many IDs as fit into a statement. */
+/* Asks the server about as many IDs at once as fit into a request. */
 #include "cli/missed_users.h"
 
-#include "base/sql_file.h"
-#include "events/clickhouse/statement.h"
+#include "json/writer.h"
 
-constexpr size_t LIST_BYTES = 128 << 10; /* half of what ClickHouse takes, so any ID still fits */
-
-SQL_FILE(missed_users_sql, "src/cli/missed_users.sql");
+constexpr size_t LIST_IDS = 1000;
+constexpr size_t LIST_BYTES = 128 << 10; /* half of what the server takes, so any ID still fits */
 
 /* The IDs are printed as JSON strings, which shows their quotes and spaces. */
-static bool print_row(const struct command *c, struct slice row)
+static void print_row(const struct command *c, struct slice row)
 {
-    struct slice given, id;
+    struct slice given = SLICE(""), id;
     struct buf line = {};
 
-    if (!json_member(row, SLICE("given"), &given) || !json_member(row, SLICE("id"), &id)) {
-        return false;
+    (void)json_member(row, SLICE("user"), &given);
+    buf_printf(&line, "%.*s erased nobody, but ", (int)given.len, given.ptr);
+    if (json_member(row, SLICE("remaining_id"), &id)) {
+        buf_printf(&line, "the user %.*s remains", (int)id.len, id.ptr);
+    } else {
+        buf_put_cstr(&line, "a user with a similar ID or email address remains; a key that also "
+                            "has query:read is told who");
     }
-    buf_printf(&line, "%.*s erased nobody, but the user %.*s remains", (int)given.len, given.ptr,
-               (int)id.len, id.ptr);
     output_mask_controls(line.ptr, line.len);
     output_error(c->target.verb, "%.*s", (int)line.len, line.len != 0 ? line.ptr : "");
     buf_free(&line);
-    return true;
 }
 
-/* False if the query has failed. */
-static bool ask(struct command *c, const struct buf *list, size_t *missed)
+/* `list` is a JSON array. */
+static int ask(struct command *c, const char *list, size_t *missed)
 {
-    const struct sql_value values[] = {{"IDs", .text = list}, {}};
-    struct command query = {.op = operation_find("query-events"), .target = c->target};
+    struct command check = {.op = operation_find("find-missed-users"), .target = c->target};
     struct client_answer response;
-    struct buf sql = {};
 
-    sql_expand(&sql, "{{missed users}}", &(struct sql_scope){missed_users_sql, values, nullptr});
-    buf_put_char(&sql, '\0');
-    *command_value(&query, "id") = *command_value(c, "id");
-    *command_value(&query, "sql") = sql.ptr;
-    bool answered = !sql.failed && !list->failed && command_send(&query, &response) == EXIT_DONE;
-    if (answered) {
-        struct json_iter rows = json_iter_array(api_text(buf_slice(&response.body), "data"));
-
-        for (struct slice row; json_next_element(&rows, &row);) {
-            *missed += print_row(c, row);
-        }
-        answered = !rows.bad;
-        client_answer_free(&response);
+    *command_value(&check, "id") = *command_value(c, "id");
+    *command_value(&check, "users") = list;
+    int code = command_send(&check, &response);
+    if (code != EXIT_DONE) {
+        return code;
     }
-    buf_free(&sql);
-    return answered;
+    struct json_iter rows = json_iter_array(api_text(buf_slice(&response.body), "missed"));
+    for (struct slice row; json_next_element(&rows, &row); ++*missed) {
+        print_row(c, row);
+    }
+    client_answer_free(&response);
+    return rows.bad ? command_fail(c, EXIT_FAILED, "the server's response is malformed") : code;
 }
 
 int missed_users_report(struct command *c, const struct slice *ids, size_t count)
 {
     size_t missed = 0;
-    bool answered = true;
+    int code = EXIT_DONE;
 
-    for (size_t next = 0; answered && next < count;) {
+    for (size_t next = 0; code == EXIT_DONE && next < count;) {
         struct buf list = {};
 
-        while (next < count && list.len < LIST_BYTES && !list.failed) {
-            buf_put_cstr(&list, list.len != 0 ? "," : "");
-            statement_put_string(&list, ids[next++]);
+        jw_array(&list, nullptr);
+        for (size_t n = 0; next < count && n < LIST_IDS && list.len < LIST_BYTES; n++) {
+            jw_text(&list, nullptr, ids[next++]);
         }
-        answered = ask(c, &list, &missed);
+        jw_end_array(&list);
+        buf_put_char(&list, '\0');
+        code =
+            list.failed ? command_fail(c, EXIT_FAILED, "out of memory") : ask(c, list.ptr, &missed);
         buf_free(&list);
     }
-    if (!answered) {
-        output_error(c->target.verb, "so it is not known whether an ID that matched nothing "
-                                     "resembles a remaining user's ID or email address");
+    if (code != EXIT_DONE) {
+        return command_fail(c, code,
+                            "the erasure is done, but it is not known whether an ID that matched "
+                            "nothing resembles a remaining user; run the command again");
     }
     if (missed == 0) {
         return EXIT_DONE;

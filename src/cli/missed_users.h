@@ -4,9 +4,8 @@
 
 #include "cli/command.h"
 
-/* Names each remaining user whose distinct ID or email address equals one of these IDs, apart from
- * case, quotes and spaces. Returns EXIT_LEFT_OUT if there is one. If the project cannot be queried,
- * it says so and returns EXIT_DONE. */
+/* Names each of these erased IDs that was never a user's, but resembles the distinct ID or email
+ * address of a user who remains. Returns an exit code, which is EXIT_LEFT_OUT if there is one. */
 int missed_users_report(struct command *c, const struct slice *ids, size_t count);
 
 #endif

@@ -20,7 +20,7 @@
 struct erasure {
     const char *user;
     char id[32];
-    bool matched; /* known once it is hidden */
+    bool matched, had_events; /* known once it is hidden */
 };
 
 /* The erasures of one command. Those before each position have got that far. */
@@ -278,6 +278,7 @@ static int await_hidden(struct batch *b)
     }
     struct slice body = buf_slice(&report.body);
     b->erasures[b->hidden].matched = is_true(body, "matched");
+    b->erasures[b->hidden].had_events = number(body, "deleted") != 0;
     b->matched += b->erasures[b->hidden].matched;
     if (++b->hidden == b->count) {
         announce_hidden(b, is_true(body, "physical"));
@@ -315,8 +316,14 @@ static int await_report(struct batch *b, size_t index)
     return code;
 }
 
+/* An email address can match a rejected entry, and still miss its user. */
 static int check_unmatched(const struct batch *b)
 {
+    const char *by = *command_value(b->c, "by");
+
+    if (by != nullptr && strcmp(by, "person_id") == 0) {
+        return EXIT_DONE; /* the server refuses an unknown one */
+    }
     struct slice *ids = calloc(b->count, sizeof *ids);
     size_t count = 0;
 
@@ -324,7 +331,7 @@ static int check_unmatched(const struct batch *b)
         return command_fail(b->c, EXIT_FAILED, "out of memory");
     }
     for (size_t i = 0; i < b->count; i++) {
-        if (!b->erasures[i].matched) {
+        if (!b->erasures[i].had_events) {
             ids[count++] = slice_cstr(b->erasures[i].user);
         }
     }

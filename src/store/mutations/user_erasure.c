@@ -115,6 +115,34 @@ int user_erasure_next(struct sqlite3 *db, struct erasure_steps steps, int64_t af
                     read_erasure, &(struct visit){copy_erasure, out}, e);
 }
 
+struct subjects {
+    const struct uuid *hashes;
+    size_t count;
+    bool *found;
+};
+
+static int mark_subject(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    const struct subjects *wanted = ctx;
+    struct uuid subject;
+    int r = sql_column_uuid(row, 0, &subject, e);
+
+    for (size_t i = 0; r == 0 && i < wanted->count; i++) {
+        wanted->found[i] |= memcmp(&wanted->hashes[i], &subject, sizeof subject) == 0;
+    }
+    return r;
+}
+
+int user_erasure_mark_found(struct sqlite3 *db, int64_t project, const struct uuid *hashes,
+                            size_t count, bool *found, struct err *e)
+{
+    return sql_each(db,
+                    "SELECT subject FROM user_erasures"
+                    " WHERE project = ?1 AND length(subject) <> 0 AND queued + delivered <> 0",
+                    SQL_ARGS(SQL_INT(project)), mark_subject,
+                    &(struct subjects){hashes, count, found}, e);
+}
+
 struct group {
     struct arena *arena;
     struct erase_ids *ids;
@@ -500,6 +528,7 @@ int user_erasure_forget_ids(struct store *s, const struct user_erasure *x, struc
 
 int user_erasure_finish(struct store *s, struct user_erasure *x, struct slice places, struct err *e)
 {
+    bool keeps_subject = !x->carried && x->count[ERASED_QUEUED] + x->count[ERASED_DELIVERED] != 0;
     int r = user_erasure_forget_ids(s, x, e);
 
     r = r != 0 ? r : node_state_note_erasure(store_db(s), e);
@@ -507,6 +536,7 @@ int user_erasure_finish(struct store *s, struct user_erasure *x, struct slice pl
     x->finished_ms = (int64_t)os_clock_real_ms();
     return r != 0 ? r
                   : sql_run(store_db(s),
-                            "UPDATE user_erasures SET subject = x'', places = ?2 WHERE id = ?1",
-                            SQL_ARGS(SQL_INT(x->id), SQL_TEXT(places)), e);
+                            "UPDATE user_erasures SET subject = iif(?3, subject, x''), places = ?2"
+                            " WHERE id = ?1",
+                            SQL_ARGS(SQL_INT(x->id), SQL_TEXT(places), SQL_INT(keeps_subject)), e);
 }

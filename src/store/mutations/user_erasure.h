@@ -2,7 +2,8 @@
  *
  * user_erasure_ids holds the ids to search for, until ClickHouse has the tombstones. A root is an
  * id whose whole person is erased. erased_id_links leads from the hash of an id that was erased
- * alone to the person that it left. Functions that take a store run inside a store job. */
+ * alone to the person that it left. A finished erasure keeps its subject, the hash of the requested
+ * id, only if it deleted events. Functions that take a store run inside a store job. */
 #ifndef STORE_USER_ERASURE_H
 #define STORE_USER_ERASURE_H
 
@@ -119,6 +120,10 @@ int user_erasure_next(struct sqlite3 *db, struct erasure_steps steps, int64_t af
 /* Copies the ids that are being searched for. */
 int user_erasure_group(struct sqlite3 *db, const struct user_erasure *x, struct arena *arena,
                        struct erase_ids *out, struct err *e) MUST_CHECK;
+
+/* Sets found[i] if an erasure that was requested for the id with hashes[i] has deleted events. */
+int user_erasure_mark_found(struct sqlite3 *db, int64_t project, const struct uuid *hashes,
+                            size_t count, bool *found, struct err *e) MUST_CHECK;
 
 struct erasure_backlog {
     int64_t deletions, rejected; /* the first includes the second */

@@ -14,10 +14,10 @@ _Static_assert(ERASURE_DONE == 9 && ERASURE_LIFETIME == 10,
     " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'" \
     " WHEN step NOT BETWEEN 0 AND 10 OR (step = 9) <> (finished_ms <> 0)"          \
     "  THEN 'its step is invalid'"                                                 \
-    " WHEN finished_ms <> 0 AND length(subject) <> 0"                              \
+    " WHEN finished_ms <> 0 AND length(subject) <> 0 AND queued + delivered = 0"   \
     "  THEN 'it is finished but still has its subject'"                            \
-    " WHEN finished_ms = 0 AND length(subject) <> 16 OR length(after_uuid) <> 16"  \
-    "  OR NOT json_valid(places) THEN 'it is damaged'"                             \
+    " WHEN length(subject) NOT IN (16, iif(finished_ms, 0, 16))"                   \
+    "  OR length(after_uuid) <> 16 OR NOT json_valid(places) THEN 'it is damaged'" \
     " END FROM user_erasures WHERE id > ?1 ORDER BY id LIMIT ?3"
 
 #define VERIFY_USER_ERASURE_IDS                                                       \

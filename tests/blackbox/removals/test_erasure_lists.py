@@ -4,6 +4,7 @@ import re
 
 import pytest
 from capture_world import Far
+from conftest import tallyman
 from mutation_client import TABLE
 from person_client import event, identify
 from rows_read import EngineRelay
@@ -35,6 +36,38 @@ def test_an_id_that_resembles_a_remaining_user_exits_with_4(client):
     for ordinary in ["bob", "bob-phone"], ["bob"], ["bob@example.org"], ["never seen"], ["U42", "u42"]:
         assert "remains" not in erase(client, *ordinary).stderr
     assert client.users() == ["Only Events"]
+
+
+def test_a_repeat_exits_with_0_only_if_the_id_was_a_user(client):
+    client.send(event("Di"), event("di"), identify("Ed", "Ed-phone"), identify("ed", "ed-phone"))
+    client.settle()
+    for _ in range(3):
+        erase(client, "Di", "Ed", "Ed-phone")
+        assert 'the user "di" remains' in erase(client, "DI", check=4).stderr
+    assert client.users() == ["di", "ed"]
+    client.server.cli("verify", check=0)
+
+
+def test_a_key_that_cannot_read_persons_learns_of_a_miss_but_not_of_the_user(client, workdir):
+    other = Erasures(client.server, client.sql)
+    other.send(event("elsewhere"))
+    client.send(identify("u42", "phone", set={"email": "ann@example.org"}), event("u 42"))
+    client.settle()
+    (workdir / "key").write_text(key := client.key("events:edit"))
+    missed = tallyman("person", "erase", client.name, "ann@example.org", "--yes", "--no-physical",
+                      "--url", client.server.url, "--token-file", str(workdir / "key"))
+    assert missed.returncode == 4 and "u42" not in missed.stderr, missed.stderr
+    assert "a user with a similar ID or email address remains" in missed.stderr
+    erase(client, "Elsewhere", *(letter * 8000 for letter in "éüöäø"))
+
+    def check(status, key):
+        return client.call("find-missed-users", "missed-users", status, {"users": ["U42"]}, key)
+
+    assert "no erasure has named" in check(400, key)["message"]
+    client.wait(client.start("U42"))
+    assert check(200, key)["missed"] == [{"user": "U42"}]
+    assert [row["remaining_id"] for row in check(200, client.key("events:edit", "query:read"))["missed"]] == [
+        "u 42", "u42"]
 
 
 def test_a_list_shares_its_searches(client):

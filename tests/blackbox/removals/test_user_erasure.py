@@ -54,7 +54,7 @@ def test_a_user_is_erased_with_all_ids_and_every_place_is_reported(client):
     assert "dead_letters" in client.cli("erasure", report["erasure_id"]).stdout
     with contextlib.closing(sqlite3.connect(f"file:{client.server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
         assert db.execute("SELECT count(*) FROM user_erasure_ids").fetchall() == [(0,)]
-        assert db.execute("SELECT DISTINCT subject FROM user_erasures").fetchall() == [(b"",)]
+        assert db.execute("SELECT subject IN (SELECT hash FROM suppressions) FROM user_erasures").fetchall() == [(1,)]
     assert other.find("phone")["distinct_ids"] == ["ann", "phone"]
     other.show(report, 404)
     assert other.call("list-user-erasures", "user-erasures", 200)["erasures"] == []

@@ -1,0 +1,38 @@
+-- Finds the remaining users of one shard who resemble the given IDs. A user who has only sent events has no stored
+-- person, so the events are searched too.
+
+-- Only the few given IDs go through the slower pattern, which also takes typographic quotes and other spaces.
+-- An ID that was copied from a list or a mail header is also tried without the punctuation around it.
+-- name: missed users
+WITH
+  text -> lowerUTF8(replaceAll(replaceAll(replaceAll(text, ' ', ''), '"', ''), '\'', '')) AS plain,
+  text -> arrayDistinct([text, replaceRegexpAll(text, '^(?:[<,;]|mailto:)+|[>,;]+$', '')]) AS spellings,
+  wanted AS (
+    SELECT given, arrayJoin(spellings(plain(replaceRegexpAll(given, '[\\s\\p{Z}\\x{FEFF}`“”„‘’]', '')))) AS key
+    FROM (SELECT arrayJoin([{{IDs}}]) AS given) WHERE key != ''),
+  remaining AS ({{remaining users}})
+SELECT DISTINCT {{columns}} FROM (
+  SELECT DISTINCT given, id FROM wanted JOIN remaining USING key WHERE id != given ORDER BY given, id LIMIT 10 BY given)
+SETTINGS final = 0, {{no JIT}}
+
+-- name: in events
+SELECT DISTINCT plain(distinct_id) AS key, distinct_id AS id FROM {{events}} {{current}} AND {{is wanted}}
+
+-- name: in events and persons
+{{in events}}
+UNION DISTINCT
+SELECT plain(distinct_id) AS key, distinct_id AS id FROM {{person IDs}} {{current}} AND {{is wanted}}
+UNION DISTINCT
+SELECT key, argMin(distinct_id, (length(distinct_id) >= 32, distinct_id)) AS id
+FROM (SELECT person_id, distinct_id FROM {{person IDs}} {{current}}) AS ids
+JOIN (SELECT person_id, plain(arrayJoin({{email addresses}})) AS key FROM {{persons}} {{current}} AND {{is wanted}}) AS by_email
+USING person_id GROUP BY key, person_id
+
+-- name: current
+FINAL WHERE project = {{project}} AND is_deleted = 0
+
+-- name: is wanted
+key IN (SELECT key FROM wanted)
+
+-- name: email addresses
+[JSONExtractString(properties, 'email'), JSONExtractString(properties, '$email'), JSONExtractString(properties, 'Email')]
