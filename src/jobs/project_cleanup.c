@@ -360,6 +360,13 @@ static int delete_files(struct task *t, struct err *e)
             "`artifact delete ID`",
             (long long)left.kept);
     }
+    if (left.files == left.kept + left.unsent) {
+        return err_set(e, ERR_CONFLICT,
+                       "local copies that could not be sent again are kept: %lld; see `tallyman "
+                       "deliveries`, then repair the destination or remove each with `artifact "
+                       "delete ID --unverified`",
+                       (long long)left.unsent);
+    }
     paused_read(t->env->data, &paused);
     if (paused.on && left.files == left.local) {
         return err_set(e, ERR_NOT_READY, "%s", hold_text(HOLD_PAUSED));

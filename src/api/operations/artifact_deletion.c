@@ -128,6 +128,12 @@ static int identify(const struct call *call, struct delivery_artifact *file, str
     return 0;
 }
 
+static bool is_of_deleted_project(const char *data, const struct delivery_artifact *file)
+{
+    return deleted_project_check_file(data, file->project, file->accepted_at, &(struct err){}) ==
+           ERR_NOT_FOUND;
+}
+
 /* A package that a rebuilt index lists as unbuilt may have a plan, and may have been sent.
  * A deleted project's file may leave a package of Canner, since nothing else can remove it. */
 static bool is_merged(const char *data, const struct deleting *s,
@@ -135,8 +141,7 @@ static bool is_merged(const char *data, const struct deleting *s,
 {
     if (s->info.adopted[0] != '\0') {
         return json_member(slice_cstr(s->info.adopted), SLICE("offset"), &(struct slice){0}) &&
-               deleted_project_check_file(data, file->project, file->accepted_at,
-                                          &(struct err){}) != ERR_NOT_FOUND;
+               !is_of_deleted_project(data, file);
     }
     return strcmp(s->view.packager, DELIVERY_MERGEWARC) == 0 &&
            (s->view.built || package_planned(data, s->view.package_id));
@@ -154,21 +159,34 @@ static int decide(const struct call *call, struct err *e)
     if (r != 0) {
         return r;
     }
-    if (is_merged(call->m->data, s, &file)) {
+    bool merged = is_merged(call->m->data, s, &file);
+    if (merged && (s->view.purged_at != 0 || !is_of_deleted_project(call->m->data, &file))) {
         return err_set(e, ERR_CONFLICT,
                        "the file is part of a merged package, and cannot be deleted from it");
+    }
+    if (merged && call_input(call, "unverified")->number == 0) {
+        return err_set(e, ERR_CONFLICT,
+                       "this deletes all files of its merged package (%u), and may be their only "
+                       "copy; to delete them anyway, pass unverified=true (--unverified)",
+                       s->view.members);
     }
     if (!verified && call_input(call, "unverified")->number == 0) {
         return err_set(e, ERR_CONFLICT,
                        "the file is not verified at its destination, so this may be its only copy; "
                        "to delete it anyway, pass unverified=true (--unverified)");
     }
-    s->deletion = (struct file_deletion){.accepted_at = (uint64_t)file.accepted_at,
-                                         .deleted_ms = os_clock_real_ms(),
-                                         .receipt_withheld = s->info.withhold_receipt && !verified};
+    s->deletion =
+        (struct file_deletion){.accepted_at = (uint64_t)file.accepted_at,
+                               .deleted_ms = os_clock_real_ms(),
+                               .receipt_withheld = s->info.withhold_receipt && !verified && !merged,
+                               .with_project = merged};
     memcpy(s->deletion.object_id, s->id, sizeof s->id);
     memcpy(s->deletion.project, file.project, sizeof file.project);
-    delivery_package_id(&file, s->deletion.package_id);
+    if (merged) {
+        memcpy(s->deletion.package_id, s->view.package_id, sizeof s->deletion.package_id);
+    } else {
+        delivery_package_id(&file, s->deletion.package_id);
+    }
     return 0;
 }
 

@@ -35,7 +35,7 @@ struct sweep {
 int project_files_count(const struct project_files *p, struct project_files_left *out,
                         struct err *e)
 {
-    enum { FILES, LOCAL, LOCAL_BYTES, KEPT, COLUMNS };
+    enum { FILES, LOCAL, LOCAL_BYTES, KEPT, UNSENT, COLUMNS };
     int64_t totals[COLUMNS] = {}, version = 0;
     struct sqlite3 *db = nullptr;
     int r = delivery_reader_begin(p->data, &db, &version, e);
@@ -50,7 +50,8 @@ int project_files_count(const struct project_files *p, struct project_files_left
     *out = (struct project_files_left){.files = totals[FILES],
                                        .local = totals[LOCAL],
                                        .local_bytes = totals[LOCAL_BYTES],
-                                       .kept = totals[KEPT]};
+                                       .kept = totals[KEPT],
+                                       .unsent = totals[UNSENT]};
     return r;
 }
 

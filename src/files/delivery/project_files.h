@@ -17,7 +17,8 @@ struct project_files {
 struct project_files_left {
     int64_t files; /* 0: nothing is left */
     int64_t local, local_bytes;
-    int64_t kept;                      /* local copies whose check has failed, or is impossible */
+    int64_t kept;   /* local copies whose check has failed, or is impossible */
+    int64_t unsent; /* other local copies, which are waiting to be sent again after a failure */
     char unchecked[UPLOAD_ID_LEN + 1]; /* one that Canner delivered, and so has no check; or "" */
 };
 

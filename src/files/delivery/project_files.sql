@@ -10,7 +10,9 @@ SELECT
   sum(member_count) AS files,
   sum(member_count) FILTER (WHERE purged_at IS NULL) AS local,
   sum(size_bytes) FILTER (WHERE purged_at IS NULL) AS local_bytes,
-  sum(member_count) FILTER (WHERE purged_at IS NULL AND purge_error <> '') AS kept
+  sum(member_count) FILTER (WHERE purged_at IS NULL AND purge_error <> '') AS kept,
+  sum(member_count) FILTER (WHERE purged_at IS NULL AND purge_error = '' AND EXISTS (
+    SELECT 1 FROM deliveries d WHERE d.package_id = p.package_id AND state IN ('retry_wait', 'parked'))) AS unsent
 {{packages}}
 
 -- The members of a package follow each other, and the last one is marked.

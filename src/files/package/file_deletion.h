@@ -13,10 +13,10 @@
 struct file_deletion {
     char object_id[UPLOAD_ID_LEN + 1];
     char project[UPLOAD_PROJECT_MAX + 1];      /* "" if the upload's metadata was lost */
-    char package_id[DELIVERY_PACKAGE_LEN + 1]; /* of its identity package, built or not */
+    char package_id[DELIVERY_PACKAGE_LEN + 1]; /* merged if with_project; else its identity one */
     uint64_t accepted_at, deleted_ms;
     bool receipt_withheld; /* the receipt awaited a verification that will never come */
-    bool with_project;     /* its project's deletion did it, so a restore does not repeat it */
+    bool with_project;     /* part of its project's deletion, so a restore does not repeat it */
 };
 
 /* Whether the file has a deletion's marker, even a damaged one. */

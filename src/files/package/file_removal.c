@@ -20,6 +20,7 @@ static const struct place {
               {"uploads", ".state", false},
               {"uploads", ".info", false},
               {PURGE_FOLDER, "", false},
+              {DELIVERY_PACKAGES, DELIVERY_PAYLOAD_TAIL, true},
               {DELIVERY_PACKAGES, DELIVERY_MANIFEST_TAIL, true},
               {DELIVERY_PACKAGES, DELIVERY_PLAN_TAIL, true},
               {PROOF_FOLDER, ".info", false},

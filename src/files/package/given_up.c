@@ -8,6 +8,7 @@
 #include "files/package/delivery_reader.h"
 #include "files/package/file_deletion.h"
 #include "files/package/package_internal.h"
+#include "files/package/request.h"
 #include "files/upload/upload_internal.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -118,29 +119,39 @@ static int forget_activity(struct delivery_index *ix, const char *package_id, st
 
 struct members {
     const char *data;
-    bool are_deleted;
+    struct file_deletion deletion; /* of one of them */
 };
 
-static int check_deleted(void *ctx, struct sqlite3_stmt *row, struct err *)
+/* The request comes first, so that no marker lacks one after a crash. */
+static int delete_member(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
-    struct members *members = ctx;
-    char object_id[UPLOAD_ID_LEN + 1];
+    const struct members *members = ctx;
+    struct request request = {.kind = REQUEST_DELETE, .ignores_limit = true};
+    struct file_deletion deletion = members->deletion;
 
-    delivery_reader_take(object_id, sizeof object_id, db_column(row, 0));
-    members->are_deleted = file_is_deleted(members->data, object_id);
-    return !members->are_deleted;
+    delivery_reader_take(deletion.object_id, sizeof deletion.object_id, db_column(row, 0));
+    deletion.accepted_at = (uint64_t)sqlite3_column_int64(row, 1);
+    memcpy(request.object_id, deletion.object_id, sizeof request.object_id);
+    int lock, r = given_up_lock(members->data, &lock, e);
+    if (r == 0 && !file_is_deleted(members->data, deletion.object_id)) {
+        r = request_put(members->data, &request, e);
+        r = r != 0 ? r : file_deletion_commit(members->data, &deletion, e);
+    }
+    given_up_unlock(lock);
+    return r;
 }
 
-/* Only a project's deletion deletes the files of a verified merged package: all of them. */
-static int remove_if_all_deleted(struct delivery_index *ix, const char *data,
-                                 const char *package_id, struct err *e)
+/* A deleted project's merged package goes as a whole. Its members' requests remove the files. */
+static int remove_package(struct delivery_index *ix, struct members *members, struct err *e)
 {
-    struct members members = {.data = data};
+    const char *package_id = members->deletion.package_id;
     char sql[1024];
-    int r = sql_each(ix->db, "SELECT object_id FROM package_members WHERE package_id = ?1",
-                     SQL_ARGS(SQL_TEXT(slice_cstr(package_id))), check_deleted, &members, e);
+    int r = sql_each(ix->db,
+                     "SELECT object_id, accepted_at FROM package_members"
+                     " JOIN artifacts USING (object_id) WHERE package_id = ?1",
+                     SQL_ARGS(SQL_TEXT(slice_cstr(package_id))), delete_member, members, e);
 
-    if (r != 0 || !members.are_deleted) {
+    if (r != 0) {
         return r;
     }
     sqlite3_snprintf((int)sizeof sql, sql,
@@ -171,12 +182,19 @@ static int remove_member(struct delivery_index *ix, const char *data, const char
                      SQL_ARGS(SQL_TEXT(slice_cstr(object_id))), read_membership, &m, e);
     bool packaged = m.package_id[0] != '\0';
     bool deleted_alone = packaged && !m.merged && file_is_deleted(data, object_id);
+    struct members members = {.data = data};
+    bool deleted_whole =
+        m.merged && file_deletion_read(data, object_id, &members.deletion, &(struct err){}) == 0 &&
+        members.deletion.with_project && strcmp(members.deletion.package_id, m.package_id) == 0;
 
-    if (r != 0 || (m.verified && !deleted_alone)) {
-        return r != 0 ? r : remove_if_all_deleted(ix, data, m.package_id, e);
+    if (r != 0 || (m.verified && !deleted_alone && !deleted_whole)) {
+        return r;
     }
     if (packaged && !caller_has_package && index_in_progress(ix, m.package_id)) {
         return err_set(e, ERR_NOT_READY, "its package is in progress");
+    }
+    if (deleted_whole) {
+        return remove_package(ix, &members, e);
     }
     r = delete_rows(ix, m.package_id, object_id, e);
     if (r == 0 && deleted_alone) {

@@ -27,7 +27,7 @@ int given_up_commit(const char *data, const char *object_id, struct err *e) MUST
 /* For the owner of the index: removes the file from it, unless its delivery is verified. The other
  * members of its package wait for a new one. ERR_NOT_READY while a worker has the package.
  * A deleted file that is not merged is removed in any state, and its package's files stay. So is a
- * verified merged package whose members were all deleted. */
+ * whole merged package if the file was deleted with its project; that deletes the other members. */
 int given_up_remove(struct delivery_index *ix, const char *data, const char *object_id,
                     struct err *e) MUST_CHECK;
 /* Call before a transfer begins. If a member of the package was deleted, this removes

@@ -4,6 +4,7 @@ import shutil
 import pytest
 from artifact_world import ENV
 from deleted_files import FLAGS, Files
+from disk_site import merging, warc
 from mutation_client import delete_as_in_earlier_releases
 from waiting import HANG_SECONDS, wait_for
 
@@ -53,6 +54,30 @@ def test_a_copy_that_the_destination_lacks_is_kept_and_listed(files):
     assert (files.place / missing.id / missing.name).read_bytes() == missing.content
     assert missing.traces(files.server.data) == changed.traces(files.server.data) == []
     wait_for(lambda: files.problems() == {})
+
+
+@pytest.mark.parametrize("resent", [False, pytest.param(True, marks=pytest.mark.costly)])
+def test_a_merged_package_that_its_destination_has_lost_can_be_deleted(files, resent):
+    files.set(*merging())
+    members = [files.wait_state(files.upload(warc(mib)), "pending") for mib in (0.01, 0.02, 0.03)]
+    files.set("--package-max-wait", "1s")
+    files.wait_state(members[0], "verified")
+    shutil.rmtree(files.place)
+    assert files.ask(members[1], "?unverified=true").status == 409, "its project is not deleted"
+    wait_for(lambda: "are kept: 3" in ask(files).json.get("last_error", ""), lambda: ask(files).body)
+    if resent:
+        files.cli("park", "retry", members[0].id)
+        wait_for(lambda: "sent again are kept: 3" in ask(files).json.get("last_error", ""), lambda: ask(files).body)
+    refused = files.cli("artifact", "delete", members[1].id, "--yes", check=1).stderr
+    assert "all files of its merged package (3)" in refused and all(map(files.is_intact, members))
+
+    files.cli("artifact", "delete", members[1].id, "--yes", "--unverified")
+    delete(files)
+    for file in members:
+        assert file.traces(files.server.data) == [] and files.show(file)["deleted_at"]
+    assert not list((files.server.data / "packages").glob("*.*")) and not files.place.exists()
+    wait_for(lambda: files.problems() == {}, files.problems)
+    files.cli("verify")
 
 
 def test_files_that_consumers_have_collected_do_not_hold_it_up(files):
