@@ -10,6 +10,7 @@
 #include <sys/param.h>
 
 #include "base/ensure.h"
+#include "events/parts/parts.h"
 #include "events/table/query_table_internal.h"
 #include "events/table/sessions/session_table.h"
 #include "os/os.h"
@@ -20,6 +21,9 @@
 #define INSERTS_POLL_MS 500u
 #define STALL_NS        (600 * NS_PER_S) /* without a fall in the count */
 #define CONFIRM_MS      30000
+
+constexpr uint64_t START_NS = 5 * NS_PER_S; /* in which the embedded engine begins a rewrite */
+constexpr uint64_t MIB = 1 << 20;
 
 static struct deleter_shard *shard_of(const struct job *job)
 {
@@ -122,6 +126,59 @@ void deleter_free(struct deleter *d)
     }
 }
 
+static int is_being_written(void *, const char *name)
+{
+    return slice_starts(slice_cstr(name), SLICE("tmp_mut_")) ||
+           slice_starts(slice_cstr(name), SLICE("tmp_merge_"));
+}
+
+/* The size of the table's largest local part. 0 while the engine is writing one. */
+static uint64_t largest_idle_part(const char *data, const char *table)
+{
+    char folder[OS_PATH_BYTES];
+    struct buf parts = {};
+    struct part place;
+    enum engine_table kind = 0;
+    uint64_t largest = 0;
+
+    while (kind < ENGINE_TABLE_NAMES && strcmp(engine_table_names[kind], table) != 0) {
+        kind++;
+    }
+    if (kind == ENGINE_TABLE_NAMES ||
+        parts_find_table(data, EVENTS_DATABASE, table, &place, &(struct err){}) != 0 ||
+        place.table_id[0] == '\0') {
+        return 0;
+    }
+    part_path(folder, data, &place);
+    if (os_list(folder, is_being_written, nullptr) == 0 &&
+        parts_list(data, kind, &parts, &(struct err){}) == 0) {
+        FOR_EACH_PART (part, &parts) {
+            if (part->place == PLACE_LOCAL && part_is_active(&parts, part)) {
+                largest = MAX(largest, part_bytes(data, part));
+            }
+        }
+    }
+    buf_free(&parts);
+    return largest;
+}
+
+/* The embedded engine leaves a part alone, without an error, until the free space exceeds its size
+ * by a tenth. The amount that is asked for has room for other writes too. */
+static int check_space(const char *data, const char *table, struct err *e)
+{
+    struct os_disk disk;
+
+    disk_reserve_release();
+    uint64_t largest = largest_idle_part(data, table), needed = largest + largest / 4;
+    if (os_disk(data, &disk) != 0 || disk.bytes == 0 || disk.free_bytes >= needed) {
+        return 0;
+    }
+    return err_set(e, ERR_CONFLICT,
+                   "the engine lacks the space to rewrite a part of %s; free %llu MiB more on the "
+                   "data disk",
+                   table, (unsigned long long)((needed - disk.free_bytes) / MIB + 1));
+}
+
 /* Returns 0 once no statement is in progress. A stalled one may have been killed, or have missed a
  * late row, so it is repeated at doubling intervals. Another deletion's may be obsolete by then. */
 static int await_statement(struct job *job, const struct deletion *deletion, struct err *e)
@@ -142,6 +199,10 @@ static int await_statement(struct job *job, const struct deletion *deletion, str
     if (rows == 0 || (stalled && !is_running(d, deletion->condition))) {
         d->table = NULL;
         return 0;
+    }
+    if (job->clickhouse->target->embedded && now_ns - d->progress_ns >= START_NS &&
+        check_space(job->env->data, d->table, e) != 0) {
+        return e->code;
     }
     if (!stalled) {
         return poll_later(job);

@@ -5,6 +5,7 @@ import errno
 import itertools
 import os
 import random
+import re
 import signal
 import subprocess
 import uuid
@@ -12,7 +13,8 @@ import uuid
 import pytest
 from capture_world import Far, children
 from conftest import BINARY, batch, verify
-from mutation_client import Client
+from deleted_files import Files
+from mutation_client import Client, edit_database
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from waiting import HANG_SECONDS, wait_for
 
@@ -168,34 +170,58 @@ def running_backup(server, target):
     assert code == 0
 
 
+def send_large(client, user="u"):
+    """Half a MiB that does not compress."""
+    large = [{"event": "e", "distinct_id": user, "properties": {"noise": os.urandom(10_000).hex()}} for _ in range(50)]
+    assert client.request("POST", "events", {"events": large}).status == 200
+
+
+def leave_free(server, size):
+    """Another program takes the rest. Returns its file."""
+    with open(filler := server.data.parent / "other", "ab") as other:
+        os.posix_fallocate(other.fileno(), other.tell(), free_bytes(server) - size)
+    wait_for(lambda: "disk_full" in problems(server))
+    return filler
+
+
+def engine_bytes(server):
+    return int(subprocess.run(["du", "-sb", server.data / "engine/data"], capture_output=True).stdout.split()[0])
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("remedy", ["erase", "erase person", "delete project", "delete by condition", "drop"])
+@pytest.mark.parametrize("remedy", ["erase", "erase person", "delete project", "retention", "delete by condition",
+                                    "drop"])
 @on_ext4
 def test_each_remedy_works_with_profiles_queued_events_and_a_running_backup(server, workdir, remedy):
     flood, quiet = Client(server), Client(server)
     profile = {"event": "$identify", "distinct_id": "u", "properties": {"$set": {"a": 1}}}
-    for _ in range(8):
-        large = [{"event": "e", "distinct_id": "u", "properties": {"noise": os.urandom(10_000).hex()}}
-                 for _ in range(50)]
-        assert flood.request("POST", "events", {"events": large}).status == send(flood, [profile]).status == 200
+    with flood.paused():
+        for _ in range(8):
+            send_large(flood)
+            assert send(flood, [profile]).status == 200
+        if remedy == "retention":
+            assert server.stop() == 0
+            edit_database(server, "UPDATE events SET checksum = NULL, received_ms = received_ms - 100 * 86400000;"
+                                  "UPDATE projects SET created_ms = 1")
+            server.start()
     server.settle()
     with flood.paused():
         assert send(flood, [profile, *events(20)]).status == send(quiet, events(3)).status == 200
         wait_for((server.data / "reserve/space").exists)
-        with open(filler := server.data.parent / "other", "wb") as other:
-            os.posix_fallocate(other.fileno(), 0, free_bytes(server) - 6 * MIB)  # as a flood leaves it
-        wait_for(lambda: "disk_full" in problems(server))
+        filler = leave_free(server, 6 * MIB)  # as a flood leaves it
     wait_for(lambda: "waiting for disk space" in status(server)["sink"]["error"])
     sql = Far(server).ask
     command = {"erase": ("event", "erase", flood.name, "--distinct-id", "u", "--yes"),
                "erase person": ("person", "erase", flood.name, "u", "--yes"),
+               "retention": ("event-retention", "set", flood.name, "--days", "30", "--yes"),
                "delete project": ("project", "delete", flood.name, "--yes", "--wait", str(HANG_SECONDS))}.get(remedy)
     with concurrent.futures.ThreadPoolExecutor() as pool:
         with running_backup(server, workdir / "backup"):
             if command:
                 done = pool.submit(server.cli, *command, check=0)
-                wait_for(lambda: done.done() or sql(f"SELECT count() FROM tallyman.events_v2 FINAL WHERE is_deleted = 0"
-                                                    f" AND project = '{flood.name}'").strip() == "0")
+                wait_for(lambda: (done.done() and remedy != "retention") or sql(
+                    "SELECT count() FROM tallyman.events_v2 FINAL WHERE is_deleted = 0"
+                    f" AND project = '{flood.name}'").strip() == "0")
         if command:
             done.result()
     if remedy == "delete by condition":
@@ -204,11 +230,56 @@ def test_each_remedy_works_with_profiles_queued_events_and_a_running_backup(serv
         for partition in sql("SELECT DISTINCT _partition_id FROM tallyman.events_v2").split():
             sql(f"ALTER TABLE tallyman.events_v2 DROP PARTITION ID '{partition}'"
                 " SETTINGS max_partition_size_to_drop = 0")
-    wait_for(lambda: int(subprocess.run(["du", "-sb", server.data / "engine/data"], capture_output=True)
-                         .stdout.split()[0]) < 2 * MIB)
+    wait_for(lambda: engine_bytes(server) < 2 * MIB)
     filler.unlink()
     wait_for(lambda: send(quiet, events(1)).status == 200)
     wait_for(lambda: count(quiet) == 4)
+    if remedy == "retention":
+        wait_for(lambda: count(flood) == 21 and "event_retention_stalled" not in problems(server))
+
+
+@pytest.mark.slow
+@on_ext4
+def test_a_file_is_deleted_on_a_full_disk_with_queued_events_and_a_running_backup(server, workdir):
+    assert server.stop() == 0
+    server.args = ["--generation-bytes", "1MiB", "--min-free-bytes", "1"]
+    server.start()
+    files = Files(server, workdir)
+    file = files.verified(content=os.urandom(16 * MIB))
+    assert send(files, events(3)).status == 200
+    server.settle()
+    with files.paused():
+        assert send(files, events(3)).status == 200
+        wait_for((server.data / "reserve/space").exists)
+        with running_backup(server, workdir / "backup"):
+            fill(server.data.parent / "other")
+            assert_refused(files)
+            assert files.ask(file).status == 202
+            fill(server.data.parent / "other")  # it takes the released reserve too
+    files.finish(file)
+    wait_for(lambda: count(files) == 6 and send(files, events(1)).status == 200)
+
+
+@pytest.mark.slow
+@on_ext4
+def test_an_erasure_says_that_it_lacks_the_space_to_rewrite_a_part(server):
+    client = Client(server)
+    with client.paused():
+        for user in ["stays"] * 7 + ["u"]:
+            send_large(client, user)
+    server.settle()
+    Far(server).ask("OPTIMIZE TABLE tallyman.events_v2 FINAL")
+    wait_for(lambda: engine_bytes(server) < 6 * MIB)
+    (server.data / "reserve/space").unlink(missing_ok=True)
+    filler = leave_free(server, 2 * MIB)
+    erasure = client.call("erase-user", "user-erasures", 202, {"user": "u"})
+    path = f"user-erasures/{erasure['erasure_id']}"
+    waiting = wait_for(lambda: client.request("GET", path).json["waiting_for"], lambda: client.request("GET", path).body)
+    assert re.search(r"free [3-5] MiB more", waiting), waiting
+    assert waiting in wait_for(lambda: problems(server).get("erasure_stalled"))["detail"]
+    filler.unlink()
+    wait_for(lambda: client.request("GET", path).json["state"] == "done" and "erasure_stalled" not in problems(server))
+    assert count(client) == 350
 
 
 @pytest.mark.parametrize("small_disk, resource, restart", [
