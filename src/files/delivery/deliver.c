@@ -24,6 +24,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "files/package/deleted_project.h"
+#include "files/package/file_deletion.h"
 #include "files/package/recheck.h"
 #include "files/package/request.h"
 #include "os/os.h"
@@ -282,6 +283,18 @@ static void discard(const char *data)
     }
 }
 
+/* A deletion begins with the index, which a full disk can make unusable. So the deleted files' bytes
+ * go now, and the next start has their space. */
+static void free_space(const char *data)
+{
+    int lock;
+
+    if (ledger_lock(data, LOCK_EX | LOCK_NB, &lock, &(struct err){}) == 0) {
+        file_removal_free_space(data);
+    }
+    ledger_unlock(lock);
+}
+
 int deliver_run(const struct deliver_options *options, bool *left_behind, struct err *e)
 {
     static struct deliver d; /* large: names, slots */
@@ -309,6 +322,9 @@ int deliver_run(const struct deliver_options *options, bool *left_behind, struct
         r = r == 0 ? last : r;
     }
     *left_behind = !deliver_ledger_stop(&d) || *left_behind;
+    if (r != 0 && d.uploads != nullptr && !*left_behind) {
+        free_space(options->data);
+    }
     end(&d, *left_behind);
     if (r == ERR_CORRUPT) {
         discard(options->data);

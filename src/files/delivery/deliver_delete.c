@@ -1,7 +1,8 @@
 /* Carries out the deletion of a file (package/file_deletion.h), on the main loop.
  *
  * The rows go first, as soon as no worker has the package. The files wait until no backup or verify
- * is reading them. The request goes last, so a crash repeats every step. */
+ * is reading them. The request goes last, so a crash repeats every step. If the index is unusable,
+ * deliver.c removes the bytes first. */
 #include "base/log.h"
 #include "files/delivery/deliver_internal.h"
 #include "files/package/file_deletion.h"

@@ -137,6 +137,32 @@ int file_removal_run(const char *data, const struct file_deletion *deletion, uin
     return r;
 }
 
+static int unlink_bytes(void *ctx, const char *name)
+{
+    const char *data = *(const char **)ctx;
+    char path[PACKAGE_PATH_BYTES];
+    struct file_deletion deletion;
+    struct request request;
+
+    if (request_parse(name, &request) && request.kind == REQUEST_DELETE &&
+        file_deletion_read(data, request.object_id, &deletion, &(struct err){}) == 0) {
+        (void)os_unlink(path_of(path, data, "uploads", deletion.object_id, ""));
+    }
+    return 0;
+}
+
+/* The server may have been killed before it synced a marker. */
+void file_removal_free_space(const char *data)
+{
+    char folder[PACKAGE_PATH_BYTES];
+
+    package_path(folder, data, REQUESTS_FOLDER);
+    if (sync_folder(data, GIVEN_UP_FOLDER, &(struct err){}) == 0) {
+        (void)os_list(folder, unlink_bytes, (void *)&data);
+        (void)sync_folder(data, "uploads", &(struct err){}); /* some free blocks only at a commit */
+    }
+}
+
 struct project_parts {
     const char *data, *project, *folder;
     struct err *e;

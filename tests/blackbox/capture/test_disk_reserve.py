@@ -254,8 +254,14 @@ def test_a_file_is_deleted_on_a_full_disk_with_queued_events_and_a_running_backu
         with running_backup(server, workdir / "backup"):
             fill(server.data.parent / "other")
             assert_refused(files)
-            assert files.ask(file).status == 202
-            fill(server.data.parent / "other")  # it takes the released reserve too
+            [deliverer] = [pid for pid in children(server.process.pid) if "deliver" in open(f"/proc/{pid}/cmdline").read()]
+            os.kill(deliverer, signal.SIGSTOP)
+            try:
+                assert files.ask(file).status == 202
+                fill(server.data.parent / "other")  # it takes the released reserve, before the index can use it
+            finally:
+                os.kill(deliverer, signal.SIGCONT)
+            wait_for(lambda: "last_error" in files.ask(file).json or "child_failing" in problems(server))
     files.finish(file)
     wait_for(lambda: count(files) == 6 and send(files, events(1)).status == 200)
 
