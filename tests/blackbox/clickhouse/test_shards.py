@@ -363,3 +363,13 @@ def test_a_large_report_samples_whole_persons_on_every_shard(site):
         assert traffic(exact=True)["current"]["visitors"] == people
         assert "failed on the session table" not in site.server.log
         set_sizes("length(offsets)")
+
+
+@slow
+def test_a_user_whom_an_erasure_missed_is_found_on_any_shard_and_named_once(site):
+    events = crowd()
+    site.deliver([*events, identify("ann", "phone", set={"email": "ann@example.org"})])
+    meant = {item["distinct_id"].upper(): item["distinct_id"] for item in events[:12]} | {"ann@example.org": "ann"}
+    said = site.cli("erase", *meant, "--yes", "--no-physical", check=4).stderr
+    assert [said.count(f'"{given}" erased nobody, but the user "{user}" remains')
+            for given, user in meant.items()] == [1] * len(meant)

@@ -78,7 +78,7 @@ def test_a_list_of_users_shares_a_pass(client):
     assert "add --yes" in erase("-", input="ann\n", check=2).stderr
     shown = erase("ann", "bob", check=2).stderr
     assert 'events of "ann"' in shown and 'events of "bob"' in shown and len(client.users()) == 5
-    done = erase("ann", "bob", "-", "--yes", input='\ufeffcat\r\n\r\n"eve"\rann\neve \rZoë Z', check=0)
+    done = erase("ann", "bob", "-", "--yes", input='\ufeffcat\r\n\r\n"eve"\rann\neve \rZoë Z', check=4)
     assert (stored(client), passes(client)) == (["eve"], [6])
     erased = "events deleted: 1, rejected events removed: 0"
     assert re.findall(r"(.*) \(erasure \d+\)", done.stdout) == [
@@ -86,8 +86,8 @@ def test_a_list_of_users_shares_a_pass(client):
         '"eve ": matched nothing', f'"Zoë Z": {erased}']
     said = [line.split(": ")[1] for line in done.stderr.splitlines()]
     unmatched = [r'nothing matches "\"eve\""', 'nothing matches "eve "']
-    assert said[:2] == unmatched and said[-5:-2] == ["users erased", *unmatched]
-    assert "it is not known whether" in said[-1], "this server has no readers, so it cannot run the query"
+    assert said[:2] == unmatched and said[-6:-3] == ["users erased", *unmatched]
+    assert done.stderr.count('erased nobody, but the user "eve" remains') == 2, "although this server has no readers"
     assert "4 of 6 users are hidden" in done.stderr and "4 of 6; IDs that matched nothing: 2" in done.stderr
     assert done.stdout.count("local_backups") == 1
     refused = erase(client.person_id("eve"), "no-uuid", "--by", "person_id", "--yes", check=1).stderr
