@@ -173,10 +173,11 @@ static int check_space(const char *data, const char *table, struct err *e)
     if (os_disk(data, &disk) != 0 || disk.bytes == 0 || disk.free_bytes >= needed) {
         return 0;
     }
+    uint64_t missing_mib = (needed - disk.free_bytes) / MIB + 1;
     return err_set(e, ERR_CONFLICT,
                    "the engine lacks the space to rewrite a part of %s; free %llu MiB more on the "
                    "data disk",
-                   table, (unsigned long long)((needed - disk.free_bytes) / MIB + 1));
+                   table, (unsigned long long)missing_mib);
 }
 
 /* Returns 0 once no statement is in progress. A stalled one may have been killed, or have missed a

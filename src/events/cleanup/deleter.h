@@ -37,7 +37,8 @@ struct deleter {
 };
 
 /* Returns 0 once no replica of any shard has such a row, JOB_AGAIN, or an error, which includes a
- * stall. The text of ERR_CONFLICT is safe to show to any project. `narrow` finds job->clickhouse on the shard in question. */
+ * stall. The text of ERR_CONFLICT is safe to show to any project. `narrow` finds job->clickhouse
+ * on the shard in question. */
 int deleter_run(struct job *job, const struct deletion *deletion, struct err *e) MUST_CHECK;
 /* Whether a statement in progress belongs to the deletion with this condition. */
 bool deleter_is_running(const struct deleter *d, const struct buf *condition);

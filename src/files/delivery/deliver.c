@@ -283,8 +283,8 @@ static void discard(const char *data)
     }
 }
 
-/* A deletion begins with the index, which a full disk can make unusable. So the deleted files' bytes
- * go now, and the next start has their space. */
+/* A deletion begins with the index, which a full disk can make unusable. So the deleted files'
+ * bytes go now, and the next start has their space. */
 static void free_space(const char *data)
 {
     int lock;

@@ -49,8 +49,8 @@ int file_removal_resume_all(const char *data, struct err *e) MUST_CHECK;
 /* Durably removes the parts from which a project's files were concatenated. A part need not name
  * its project, so call this while the files still have their metadata. */
 int file_removal_remove_parts(const char *data, const char *project, struct err *e) MUST_CHECK;
-/* Unlinks the bytes of each file whose deletion is pending, which takes no space. The requests stay.
- * The caller holds ledger_lock exclusively, and nothing is being built or sent. */
+/* Unlinks the bytes of each file whose deletion is pending, which takes no space. The requests
+ * stay. The caller holds ledger_lock exclusively, and nothing is being built or sent. */
 void file_removal_free_space(const char *data);
 /* Durably removes the file's data outside the databases. Returns ERR_NOT_READY if a large file has
  * not been freed by until_ns. The caller holds ledger_lock exclusively. */

@@ -254,7 +254,8 @@ def test_a_file_is_deleted_on_a_full_disk_with_queued_events_and_a_running_backu
         with running_backup(server, workdir / "backup"):
             fill(server.data.parent / "other")
             assert_refused(files)
-            [deliverer] = [pid for pid in children(server.process.pid) if "deliver" in open(f"/proc/{pid}/cmdline").read()]
+            [deliverer] = [pid for pid in children(server.process.pid)
+                           if "deliver" in open(f"/proc/{pid}/cmdline").read()]
             os.kill(deliverer, signal.SIGSTOP)
             try:
                 assert files.ask(file).status == 202
@@ -280,7 +281,7 @@ def test_an_erasure_says_that_it_lacks_the_space_to_rewrite_a_part(server):
     filler = leave_free(server, 2 * MIB)
     erasure = client.call("erase-user", "user-erasures", 202, {"user": "u"})
     path = f"user-erasures/{erasure['erasure_id']}"
-    waiting = wait_for(lambda: client.request("GET", path).json["waiting_for"], lambda: client.request("GET", path).body)
+    waiting = wait_for(lambda: client.request("GET", path).json["waiting_for"])
     assert re.search(r"free [3-5] MiB more", waiting), waiting
     assert waiting in wait_for(lambda: problems(server).get("erasure_stalled"))["detail"]
     filler.unlink()
