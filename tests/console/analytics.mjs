@@ -393,10 +393,10 @@ export function analyticsTests() {
   test('reports are saved, shown as charts, opened and deleted', async () => {
     async function save(name, route, replace) {
       if (route) {
-        // The earlier report has a Save button too, until the new page replaces it.
-        const earlier = await page.getByRole('button', { name: 'Save', exact: true }).first().elementHandle();
+        // An earlier report has a Save button too, until the new page replaces it.
+        const earlier = await page.getByRole('button', { name: 'Save', exact: true }).elementHandles();
         await open(`projects/store/${route}`);
-        await earlier.waitForElementState('hidden');
+        for (const button of earlier) await button.waitForElementState('hidden');
       }
       await click('Save');
       await page.getByLabel('Name', { exact: true }).fill(name);

@@ -131,13 +131,14 @@ def test_users_are_named_and_listed_before_devices(site):
                 *(event("$identify", user, {"$anon_distinct_id": device}) for device, user in owners.items()),
                 event("$identify", "user-1", {"$set": {"$email": "ann@example.com", "$name": "Ann Lee"}})])
     site.server.settle()
-    expected = ["user-1", "user-2", imported, old_sdk, "backend-user", stranger, cookieless]
+    lasting = ["user-1", "user-2", imported, old_sdk, "backend-user", stranger]
     for kind, request in (("trend", {"event": "open"}), ("retention", {"event": "open"}),
                           ("funnel", {"steps": ["open", "paid"], "dropped": True})):
+        expected = lasting if kind == "retention" else [*lasting, cookieless]  # a daily ID cannot return
         for limit in 2, 100:
             result = ask(shop, kind, **request, list_persons=True, persons_limit=limit)
             assert [person["distinct_id"] for person in result["persons"]] == expected[:limit]
-            assert (result["persons_total"], result["persons"][0]["name"]) == (7, "Ann Lee")
+            assert (result["persons_total"], result["persons"][0]["name"]) == (len(expected), "Ann Lee")
         again = shop.call("query-events", "query", 200, {"sql": result["sql"]})["data"]
         assert [row["id"] for row in again] == expected
     for [found] in (shop.call("search-persons", "persons/search?text=ANN@", 200)["persons"],
