@@ -73,7 +73,7 @@ static int create_checked(struct put_records *r, const char *dir, struct err *e)
     int result = put_records_open(r, dir, e);
     if (result == 0) {
         result =
-            db_number(r->db, "SELECT quick_check = 'ok' FROM pragma_quick_check(1)", 0, &intact, e);
+            db_number(r->db, "SELECT quick_check = 'ok' FROM pragma_quick_check", 0, &intact, e);
     }
     return result == 0 && !intact ? err_set(e, ERR_CORRUPT, "it is damaged") : result;
 }
