@@ -7,6 +7,7 @@ import os
 import select
 import signal
 import socket
+import time
 
 import pytest
 from both_engines import engines, serving
@@ -103,10 +104,16 @@ def test_a_crowd_shares_one_run_without_places_or_rate(engine, stack):
             own = site.view(DAY | request, kind)
             with frozen(server):
                 crowd = site.crowd(stack, 100, SHARED | request, kind)
-            (status, body), = set(responses(crowd))
+            distinct = set(responses(crowd))
+            assert len(distinct) == 1, [(status, body[:200], body[-60:]) for status, body in distinct]
+            (status, body), = distinct
             assert status == 200 and site.view(SHARED | request, kind) == json.loads(body)
             assert json.loads(body)["made_at"] > own["made_at"]
             assert json.loads(body) | {"made_at": None} == own | {"made_at": None}
+        shared = site.view(SHARED | REPORTS["funnel"], "funnel")
+        second = int(time.time())
+        wait_for(lambda: int(time.time()) > second)  # a funnel reads until today, which must not make each request new
+        assert site.view(SHARED | REPORTS["funnel"], "funnel") == shared
         assert len({site.view(SHARED, "retention")["made_at"] for _ in range(100)}) == 1
         site.view(DAY)
 
