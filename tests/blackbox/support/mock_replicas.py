@@ -45,6 +45,8 @@ class MockReplicas(FakeClickHouse):
 
     def create_tables(self):
         for statement in printed_statements():
+            if "system.zookeeper" in statement:  # these servers have neither Keeper nor a replica's name
+                continue
             self.everywhere(re.sub(r"Replicated(\w+\()'[^']*', '[^']*'(, )?", r"\1", statement))
 
     def everywhere(self, statement):
