@@ -153,16 +153,17 @@ def test_a_piped_key_serves_every_request_of_a_command(server):
     assert done.returncode == 0 and "erased the payloads of 1 events" in done.stdout, done.stderr
 
 
-@pytest.mark.parametrize("command", [
-    "project delete shop", "person erase shop bob", "event-retention set shop --days 30"])
-def test_a_piped_key_gets_the_same_preview_as_a_file(server, workdir, command):
+@pytest.mark.parametrize("command, code", [
+    ("project delete shop", 2), ("person erase shop bob", 2),
+    ("event-retention set shop --days 30", 1)])  # its preview fails, because this server has no engine
+def test_a_piped_key_gets_the_same_preview_as_a_file(server, workdir, command, code):
     key = admin_key(server)
     (workdir / "token").touch(0o600)
     (workdir / "token").write_text(key)
     from_file = tallyman(*command.split(), "--url", server.url, "--token-file", workdir / "token", "--retry", "0")
     piped = with_piped_key(server, key, *command.split(), "--retry", "0")
     without_times = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z").sub
-    assert piped.returncode == from_file.returncode == 2
+    assert piped.returncode == from_file.returncode == code
     assert without_times("", piped.stderr) == without_times("", from_file.stderr)
 
 
