@@ -42,8 +42,10 @@ static void put_match(struct buf *sql, const struct erase_ids *ids)
 {
     if (ids->hashed_in.len != 0) {
         buf_put_cstr(sql, "lower(hex(" ID_HASH("project", USER_OF_ROW) ")) IN ");
-    } else { /* the first condition lets ClickHouse use its index */
-        buf_put_cstr(sql, "(distinct_id = '' OR distinct_id IN ");
+    } else {
+        /* The first condition lets ClickHouse use its index. It would turn `= ''` into a call of
+         * empty(), which a Bloom filter cannot serve. */
+        buf_put_cstr(sql, "(distinct_id IN ('') OR distinct_id IN ");
         statement_put_strings(sql, ids->id, ids->count);
         buf_put_cstr(sql, ") AND " USER_OF_ROW " IN ");
     }
