@@ -118,19 +118,30 @@ SELECT toUInt64(parts * ifNotFinite(avg(part_size), 0)) AS total,
 FROM (SELECT type, names, part_size {{own parts}} AND {{began in period}} LIMIT 100000)
 
 -- The next project, in the order of their names, that has enough new events, a change to stored ones, or
--- parts of another edition.
+-- parts of another edition. No index can serve a joined column, so the earliest times of all states narrow the events
+-- first. New and changed ones are found by different indexes, which one condition with OR would not use.
 -- name: next project
+WITH states AS (
+    SELECT project, argMax(received_at, version) AS stored_until, argMax(checked_ms, version) AS checked
+    FROM tallyman.sessions_v1 WHERE is_state = 1 AND project > {{project}} GROUP BY project),
+  (SELECT CAST((count(), toUnixTimestamp64Milli(min(stored_until)), min(checked)),
+    'Tuple(projects UInt64, until_ms Int64, checked_ms UInt64)') FROM states) AS earliest
 SELECT project AS value
 FROM (
   SELECT project
-  FROM tallyman.events_v2 AS e
-  LEFT ANY JOIN (
-    SELECT project, argMax(received_at, version) AS stored_until, argMax(checked_ms, version) AS checked
-    FROM tallyman.sessions_v1 WHERE is_state = 1 GROUP BY project) AS s USING (project)
-  WHERE project > {{project}} AND (received_at >= stored_until OR inserted_at BETWEEN checked AND {{present}})
-    AND ({{local}} OR {{last block of the part}} > {{block}})
-  GROUP BY project
-  HAVING count() >= {{rows min}} OR min(received_at) < any(stored_until)
+  FROM (
+    SELECT project, received_at {{events of later projects}}
+      AND (project NOT IN (SELECT project FROM states) OR received_at >= fromUnixTimestamp64Milli(earliest.until_ms))) AS e
+  LEFT ANY JOIN states USING (project)
+  WHERE received_at >= stored_until
+  GROUP BY project HAVING count() >= {{rows min}}
+  UNION ALL
+  SELECT DISTINCT project
+  FROM (
+    SELECT project, received_at, inserted_at {{events of later projects}}
+      AND earliest.projects > 0 AND inserted_at BETWEEN earliest.checked_ms AND {{present}}) AS e
+  LEFT ANY JOIN states USING (project)
+  WHERE received_at < stored_until AND inserted_at >= checked
   UNION ALL
   SELECT project FROM tallyman.sessions_v1
   WHERE project > {{project}} AND is_state = 1
@@ -140,6 +151,8 @@ FROM (
 ORDER BY project
 LIMIT 1
 SETTINGS final = 0, {{in the background}}, join_use_nulls = 0{{no condition cache}}
+-- name: events of later projects
+FROM tallyman.events_v2 WHERE project > {{project}} AND ({{local}} OR {{last block of the part}} > {{block}})
 
 -- name: next stored project
 SELECT project AS value FROM tallyman.sessions_v1 WHERE project > {{project}} AND ({{scope}})
