@@ -115,14 +115,16 @@ static bool is_redundant(const struct part_inventory *v, const struct buf *found
     return redundant;
 }
 
-/* A starting engine falls back on the sources of such a part, so they count as the active ones. */
+/* A starting engine falls back on the sources of such a part, so they count as the active ones.
+ * Few parts still have their sources, and judge_active checks the files of the others. */
 static int set_aside_redundant(struct part_inventory *v, struct buf *found, struct err *e)
 {
     for (size_t i = 0; i < parts_count(found);) {
         struct part *p = &parts_begin(found)[i++];
-        int r = part_is_active(found, p) ? part_check_files(v->data, p, CHECK_SIZES, NULL, e) : 0;
+        bool has_sources = part_is_active(found, p) && is_redundant(v, found, p);
+        int r = has_sources ? part_check_files(v->data, p, CHECK_SIZES, NULL, e) : 0;
 
-        if (r == ERR_CORRUPT && is_redundant(v, found, p)) {
+        if (r == ERR_CORRUPT) {
             parts_add(&v->leftovers, p);
             *p = parts_begin(found)[parts_count(found) - 1];
             found->len -= sizeof *p;
