@@ -15,6 +15,9 @@ int reused_names_check(struct job *job, struct err *e) MUST_CHECK;
 /* Clears the problem of a project that is being deleted. */
 void reused_names_forget(const char *name);
 
+/* Drops whole parts if that removes all rows that meet the condition. It is only a shortcut, so
+ * run the deleter afterwards. */
+void expired_parts_drop(struct job *job, const struct buf *expired);
 /* Call it while a retention is deleting, once the rows are gone. It can block for a minute. */
 int empty_parts_remove(struct job *job, struct err *e) MUST_CHECK;
 

@@ -59,6 +59,9 @@ static int delete_expired(struct job *job, struct expiry *x, struct err *e)
 
     r = r != 0 ? r : event_retention_put_deleting(job->db, &expired, e);
     if (r == 0 && condition.len != 0 && expired.len != 0) {
+        if (!deleter_is_running(job->deleter, &condition)) {
+            expired_parts_drop(job, &condition);
+        }
         r = deleter_run(job,
                         &(struct deletion){
                             {.reason = REMOVAL_RETENTION}, tables, &condition, .recurring = true},

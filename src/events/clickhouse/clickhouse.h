@@ -14,7 +14,7 @@ struct clickhouse;
 /* What the inserts into events_v2 share with the job that maintains it. */
 struct events_table {
     pthread_rwlock_t inserts;              /* each holds it shared */
-    _Atomic uint64_t inserted;             /* rows, since startup */
+    _Atomic uint64_t inserted;             /* rows since startup, less those of expired parts */
     _Atomic uint64_t replicated_insert_ns; /* when the latest one ended; 0 without replicas */
     atomic_bool changed; /* events were corrected or deleted since the job has looked */
     atomic_bool sorted;  /* it is in time order */

@@ -83,7 +83,11 @@ bool removal_run(struct script *s, const struct removal *removal)
                    table, length, what, removal->mutations_sync);
         break;
     case REMOVE_PARTS:
-        (void)snprintf(amount, sizeof amount, "parts (%.*s)", length, what);
+        if (removal->rows != 0) {
+            (void)snprintf(amount, sizeof amount, "%lld rows", (long long)removal->rows);
+        } else {
+            (void)snprintf(amount, sizeof amount, "parts (%.*s)", length, what);
+        }
         script_run(
             s, "ALTER TABLE " EVENTS_DATABASE ".%s %.*s SETTINGS max_partition_size_to_drop = 0",
             table, length, what);

@@ -38,7 +38,7 @@ struct removal {
     const char *table;
     /* By unit: the rows to insert, a condition, DROP clauses, or an optional ON CLUSTER. */
     struct slice what;
-    int64_t rows;       /* of the first two units */
+    int64_t rows;       /* of the first two units, and of the third if it is known */
     int mutations_sync; /* ClickHouse's setting, for REMOVE_ROWS */
 };
 

@@ -1,4 +1,6 @@
-"""A small site with many daily parts: a retention removes the empty ones, and a slow query rewrites none."""
+"""A small site with many daily parts: a retention removes the empty ones, and leaves the other days alone, as do a slow
+query and an erasure's search."""
+import json
 import shutil
 
 import pytest
@@ -6,20 +8,21 @@ from both_engines import EAGER
 from capture_world import Far
 from conftest import tallyman, verify
 from mutation_client import TABLE, Client, edit_database
+from rows_read import EngineRelay, read_by_owner
 from waiting import wait_for
 
 pytestmark = pytest.mark.costly
 
 
 class Site:
-    """Two projects, with one event for each age in days."""
+    """Two projects, with one user and `day_events` events for each age in days."""
 
-    def __init__(self, make_server, ages, other_ages=()):
+    def __init__(self, make_server, ages, other_ages=(), day_events=1):
         self.make_server, self.server = make_server, make_server("--engine", "off")
         self.shop, self.other = (Client(self.server, self.sql) for _ in range(2))
         for client, days in (self.shop, ages), (self.other, other_ages):
             for age in days:
-                client.capture(str(age))
+                client.capture_all([{"event": str(age), "distinct_id": f"user{age}"}] * day_events)
         self.server.stop()
         edit_database(self.server, "UPDATE events SET checksum = NULL, received_ms = received_ms - event * 86400000;"
                                    "UPDATE projects SET created_ms = 1")
@@ -76,6 +79,41 @@ def test_a_retention_removes_only_empty_parts(make_server):
     shutil.rmtree(part)
     site.start()
     wait_for(lambda: "engine_events_lost" in site.problems())
+
+
+def test_a_retention_of_whole_days_renames_no_other_part(make_server):
+    site = Site(make_server, [100, 50, 5, 0], [3])
+    kept = site.parts()[2:]
+    site.expire()
+    site.check([5, 3, 0])
+    assert site.parts() == kept
+    assert site.server.log.count("events_v2: deleting 1 rows; reason: the retention of") == 2
+    site.server.kill()
+    site.start()
+    site.check([5, 3, 0])
+    site.server.cli("query-table", "verify", check=0)
+    assert site.problems() == set()
+
+
+def test_a_retention_keeps_what_shares_a_part_with_expired_events(make_server):
+    site = Site(make_server, [100, 50, 0], [50], day_events=2)
+    deleted = next(row["uuid"] for row in site.shop.rows("uuid, event") if row["event"] == "100")
+    site.shop.delete(deleted)
+    site.server.settle()
+    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
+    site.expire()
+    site.server.settle()
+    assert [[row["event"] for row in client.rows("event")] for client in (site.shop, site.other)] == [
+        ["0", "0"], ["50", "50"]]
+    assert site.sql(f"SELECT uuid FROM {TABLE} WHERE is_deleted") == deleted
+    assert site.problems() == set()
+
+
+def test_an_erasure_finds_its_events_by_the_index(make_server):
+    site = Site(make_server, range(30, -1, -1), day_events=100)
+    with EngineRelay(site.server) as relay:
+        assert json.loads(site.shop.erase("user20").stdout)["deleted"] == 100
+    assert 0 < max(read_by_owner(site.server, sql) for sql in relay.statements_with("AS changed_ms FROM")) < 1000
 
 
 def test_a_crash_or_a_backup_during_the_removal_loses_nothing(make_server, workdir):

@@ -1,4 +1,4 @@
-"""Counts the rows that a project's statements read. Background jobs and a report's plan are not counted."""
+"""Counts the rows that statements read. A project's count leaves out background jobs and a report's plan."""
 import contextlib
 import json
 import os
@@ -51,20 +51,27 @@ class EngineRelay(socketserver.ThreadingUnixStreamServer):
         requests = (sent.decode(errors="replace").partition("\r\n\r\n") for sent in self.sent)
         return [body for headers, _, body in requests if re.search(f"(?i)-project: {project}\r", headers)]
 
+    def statements_with(self, text):
+        """Also those of jobs, which send many on one connection."""
+        requests = (request for sent in self.sent for request in sent.decode(errors="replace").split("POST /"))
+        return [request.partition("\r\n\r\n")[2] for request in requests if text in request]
+
+
+def read_by_owner(server, sql, target="/"):
+    with contextlib.closing(ShortUnix(str(server.data / "engine/engine.sock"), HANG_SECONDS)) as engine:
+        engine.request("POST", target, sql.encode())
+        response = engine.getresponse()
+        assert response.status == 200, response.read()
+        return int(json.loads(response.headers["X-ClickHouse-Summary"])["read_rows"])
+
 
 def on_embedded_engine(client, action):
     """The engine hides the count from a project, so its owner repeats the project's statements."""
     with EngineRelay(client.server) as relay:
         action()
-    rows = 0
-    for sql in relay.statements_of(client.name):
-        with contextlib.closing(ShortUnix(str(client.server.data / "engine/engine.sock"), HANG_SECONDS)) as engine:
-            engine.request("POST", "/?database=q",
-                           f"{sql} SETTINGS log_comment = '{client.name}', use_query_condition_cache = 0".encode())
-            response = engine.getresponse()
-            assert response.status == 200, response.read()
-            rows += int(json.loads(response.headers["X-ClickHouse-Summary"])["read_rows"])
-    return rows
+    settings = f"SETTINGS log_comment = '{client.name}', use_query_condition_cache = 0"
+    return sum(read_by_owner(client.server, f"{sql} {settings}", "/?database=q")
+               for sql in relay.statements_of(client.name))
 
 
 def rows_read(client, action):
