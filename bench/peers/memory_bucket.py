@@ -28,8 +28,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
         return self.path[1:].partition("/")[2]
 
     def do_PUT(self) -> None:
-        self.objects[self.key()] = self.rfile.read(int(self.headers["Content-Length"]))
-        self.respond(200)
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        if "If-None-Match" in self.headers and self.key() in self.objects:
+            self.respond(412, b"<Error><Code>PreconditionFailed</Code></Error>")
+        else:
+            self.objects[self.key()] = body
+            self.respond(200)
 
     def do_DELETE(self) -> None:
         self.objects.pop(self.key(), None)
