@@ -31,7 +31,7 @@ static const struct problem_kind stale = {
     .code = "backup_stale",
     .title = "The last good backup is too old",
     .remedy = "Check the job that runs `tallyman backup`, for example with `systemctl status "
-              "tallyman-backup`." DISMISS,
+              "tallyman-backup` or `docker compose logs backup`." DISMISS,
     .critical = true};
 
 static const struct problem_kind impaired = {
