@@ -120,13 +120,16 @@ class Model:
                 and filters.get("page", event.path) in (event.path, self.page(event)))
 
     def seconds_on(self, view, later):
+        until_left = None
         for event in later:
             lasted = event.second - view.second
+            if event.name == VIEW and until_left is not None:
+                break
             if event.name == VIEW:
                 return None if not view.session and not self.is_kept(event) and lasted > PAUSE else lasted
             if event.name == LEAVE and self.page(event) == self.page(view):
-                return lasted
-        return None
+                until_left = lasted
+        return until_left
 
     def lists(self, filters, share=1):
         times, found = collections.defaultdict(list), {name: collections.defaultdict(list) for name in NEIGHBOURS}
