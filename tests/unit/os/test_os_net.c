@@ -192,7 +192,7 @@ static void socket_calls_report_errors(void **state)
     unsigned length = sizeof a;
     struct iovec iov = {NULL, 0};
     struct epoll_event ev = {0};
-    char byte;
+    char byte = 0;
     int bad_signal = 12345;
 
     (void)state;

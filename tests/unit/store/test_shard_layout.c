@@ -36,7 +36,7 @@ static void a_new_shard_takes_its_share_of_later_events_and_changes_no_other_hom
             assert_true(home == grown.count || home == shard_home(&layout, first, route));
             taken += home == grown.count;
         }
-        assert_in_range(taken * grown.count, EVENTS * 0.85, EVENTS * 1.15);
+        assert_in_range(taken * grown.count, EVENTS * 85 / 100, EVENTS * 115 / 100);
         layout = grown;
     }
 }

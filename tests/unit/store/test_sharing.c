@@ -173,7 +173,7 @@ static void independent_visitors_share_commits(void **state)
 static void any_other_job_ends_the_wait(void **state)
 {
     (void)state;
-    for (int weight = STORE_SMALL; weight <= STORE_BACKGROUND; weight++) {
+    for (enum store_weight weight = STORE_SMALL; weight <= STORE_BACKGROUND; weight++) {
         struct store_job other = {.run = run_nothing, .done = ignore, .weight = weight};
 
         (void)play(SENDERS_MAX, NS_PER_MS, 200);

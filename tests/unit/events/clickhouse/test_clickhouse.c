@@ -165,8 +165,8 @@ static void test_delivered(void **state)
 {
     struct far *f = *state;
     static const char *const heads[] = {
-        "X-ClickHouse-Summary: {\"read_rows\":\"3\",\"written_rows\":\"3\",\"written_bytes\":\"9\"}"
-        "\r\n",
+        ("X-ClickHouse-Summary: {\"read_rows\":\"3\",\"written_rows\":\"3\","
+         "\"written_bytes\":\"9\"}\r\n"),
         /* rows of materialized views count too */
         "X-ClickHouse-Summary: {\"written_rows\":\"6\"}\r\n",
         "X-ClickHouse-Summary: {\"written_rows\":3}\r\n"};

@@ -133,7 +133,7 @@ static void test_frames_and_records(void **state)
     (void)state;
     put_text(&b, "WAR"); /* a record may be in several frames, and an empty one between them */
     put_text(&b, "");
-    put_text(&b, GOOD + 3);
+    put_text(&b, &GOOD[3]);
     put_skippable(&b, 0, "a note");
     put_skippable(&b, 15, "");
     put_text(&b, OTHER);

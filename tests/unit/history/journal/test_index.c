@@ -13,7 +13,7 @@ static uint64_t failures(void)
 
 static void test_empty(void **state)
 {
-    struct index_generation none;
+    struct index_generation none = {};
     struct ikit k;
     struct index *ix;
     struct err e;
@@ -446,7 +446,7 @@ static void test_generations_changed(void **state)
 static void test_bad_directory(void **state)
 {
     static char deep[5000];
-    struct index_generation none;
+    struct index_generation none = {};
     struct ikit k;
     struct err e = {.code = 0};
     char path[96];

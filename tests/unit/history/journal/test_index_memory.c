@@ -218,7 +218,7 @@ static void test_no_thread(void **state)
     struct rlimit before;
     struct rlimit tight;
     struct err e = {.code = 0};
-    struct index_generation none;
+    struct index_generation none = {};
     struct ikit k;
     unsigned long long pages = 0;
     FILE *statm = fopen("/proc/self/statm", "r");
