@@ -48,6 +48,7 @@ def test_errors_name_the_setting_and_inserts_go_on(make_server):
     site = Client(make_server("--engine-memory-bytes", "1GiB", "--query-memory-bytes", "100MiB",
                               "--engine-threads", "3"))
     site.capture()
+    site.server.settle()  # a query waits only briefly for an engine that is starting
     response = site.request("POST", "query", {"sql": "SELECT length(groupArray(number)) FROM numbers(1e9)"})
     assert response.status == 422
     assert b"100.00 MiB" in response.body and b"query_memory_bytes" in response.body
