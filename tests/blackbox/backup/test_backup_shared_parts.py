@@ -15,25 +15,29 @@ def largest_file(tree):
 
 
 def test_a_renamed_part_is_shared_unless_its_copy_is_damaged(server, workdir):
-    def erase_and_back_up(user):
-        other.capture_all([{"event": "e", "distinct_id": user}])
+    def mutate_and_back_up():
+        """A project's deletion is a mutation, which renames every part."""
+        other = Client(server)
+        other.capture()
         server.settle()
-        server.cli("person", "erase", other.name, user, "--yes", check=0)
+        other.delete_project()
         return json.loads(server.cli("backup", place, "--json", check=0).stdout)
 
-    site, other, place = Client(server), Client(server), workdir / "backups"
+    site, place = Client(server), workdir / "backups"
     for _ in range(3):
         site.capture_all([{"event": "e", "timestamp": "2026-01-01T00:00:00Z",
                            "properties": {"p": os.urandom(20000).hex()}} for _ in range(20)])
+    site.capture_all([{"event": "e", "distinct_id": "ann"}])
     server.settle()
-    erase_and_back_up("first")
-    second = erase_and_back_up("second")
+    server.cli("person", "erase", site.name, "ann", "--yes", check=0)  # it merges the day into one part
+    mutate_and_back_up()
+    second = mutate_and_back_up()
     old, new = (largest_file(place / f"tree-00000{number}") for number in (1, 2))
     assert old.parent.name != new.parent.name and old.samefile(new) and second["kept_bytes"] > 1_000_000
     run("verify", "--backup", place)
 
     flip(new)
     run("verify", "--backup", place, "--number", 2, code=3)
-    erase_and_back_up("third")
+    mutate_and_back_up()
     assert not largest_file(place / "tree-000003").samefile(new)
     run("restore", place, "--data", workdir / "restored", "--verify")
