@@ -446,8 +446,16 @@ def stalled(sender, fake, file, keep=400_000, verb="put", *args):
     return process
 
 
+def wait_until_stamped(file):
+    """A file has no stamp while a further change could leave the same times (os/file_stamp.c)."""
+    changed_ns = file.stat().st_ctime_ns
+    tick_ns = 50 * 10**6 if changed_ns % 10**9 else 3 * 10**9
+    wait_for(lambda: time.time_ns() - changed_ns > tick_ns)
+
+
 def test_session_of_a_killed_put(sender, tmp_path):
     file = sender.file(content=BODY)
+    wait_until_stamped(file)
     with FakeTus(tmp_path) as fake:
         process = stalled(sender, fake, file)
         session, = sender.partial()
