@@ -369,7 +369,7 @@ static int record_backup(struct restore *t, struct err *e)
 {
     uint64_t made_ms = 0;
     (void)timefmt_parse_ms(slice_cstr(t->out->about.made_at), &made_ms);
-    return backup_record_success(t->data, t->source != NULL ? BACKUP_OFFSITE : BACKUP_LOCAL,
+    return backup_record_success(t->data, t->source != NULL ? BACKUP_OFFSITE : BACKUP_LOCAL, t->dir,
                                  made_ms, 0, "", e);
 }
 

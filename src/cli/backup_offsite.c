@@ -132,8 +132,8 @@ int backup_offsite(const struct offsite_job *job, const char *data,
             uint64_t stale_ms = plan_after_success(&s, every_ms, result.full, took_ms);
             char warning[BACKUP_WARNING_BYTES];
             describe_faults(&result, warning);
-            if (backup_record_success(data, BACKUP_OFFSITE, result.started_ms, stale_ms, warning,
-                                      &unrecorded) != 0) {
+            if (backup_record_success(data, BACKUP_OFFSITE, job->target.url, result.started_ms,
+                                      stale_ms, warning, &unrecorded) != 0) {
                 output_error(VERB, "the status will not show this backup: %s", unrecorded.text);
             }
             offsite_fetch_sweep(data);
@@ -142,7 +142,8 @@ int backup_offsite(const struct offsite_job *job, const char *data,
             s.gap_ms = took_ms + backoff_ms(++s.failures, RETRY_MIN_MS, every_ms);
             output_error(VERB, "%s", e.text);
             if (r != ERR_LOCKED && backup_exists(data, "lock", NULL) == 1 &&
-                backup_record_failure(data, BACKUP_OFFSITE, e.text, &unrecorded) != 0) {
+                backup_record_failure(data, BACKUP_OFFSITE, job->target.url, e.text, &unrecorded) !=
+                    0) {
                 output_error(VERB, "the status will not show this failure: %s", unrecorded.text);
             }
         }

@@ -111,7 +111,7 @@ static void describe_faults(const struct backup *k, char out[BACKUP_WARNING_BYTE
 }
 
 /* For the server's status. A read-only directory, such as a snapshot, is no fault. */
-static void record(const struct backup *k, uint64_t started_ms, uint64_t stale_ms,
+static void record(const struct backup *k, const struct backup_schedule *s, uint64_t started_ms,
                    const char *failure, const char *warning)
 {
     struct err e = {0};
@@ -122,9 +122,9 @@ static void record(const struct backup *k, uint64_t started_ms, uint64_t stale_m
     if (k->named) {
         backup_remember_disk(k);
     }
-    int r = failure != NULL
-                ? backup_record_failure(k->data, BACKUP_LOCAL, failure, &e)
-                : backup_record_success(k->data, BACKUP_LOCAL, started_ms, stale_ms, warning, &e);
+    int r = failure != NULL ? backup_record_failure(k->data, BACKUP_LOCAL, s->dir, failure, &e)
+                            : backup_record_success(k->data, BACKUP_LOCAL, s->dir, started_ms,
+                                                    backup_schedule_stale_ms(s), warning, &e);
     if (r != 0 && os_check_writable_directory(k->data) == 0) {
         output_error(VERB, "the status will not show this %s: %s",
                      failure != NULL ? "failure" : "backup", e.text);
@@ -162,7 +162,7 @@ static int run(struct backup_schedule *s, const struct backup_options *how, bool
     }
     s->failures = code == EXIT_DONE ? 0 : s->failures + 1;
     if ((r != ERR_USAGE || s->every_ms != 0) && r != ERR_LOCKED) { /* nobody watches a schedule */
-        record(&b, started_ms, backup_schedule_stale_ms(s),
+        record(&b, s, started_ms,
                r != 0                  ? e.text
                : code == EXIT_LEFT_OUT ? left_out
                                        : NULL,

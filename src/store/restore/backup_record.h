@@ -13,13 +13,15 @@
 
 enum backup_place { BACKUP_LOCAL, BACKUP_OFFSITE, BACKUP_PLACES };
 
-/* `stale_ms` is the age at which a schedule is overdue, or 0 without a schedule. `warning` says
- * what is wrong although the backup was made, or is "". */
-int backup_record_success(const char *data, enum backup_place place, uint64_t started_ms,
-                          uint64_t stale_ms, const char *warning, struct err *e) MUST_CHECK;
-/* Keeps the time of the last success. */
-int backup_record_failure(const char *data, enum backup_place place, const char *cause,
+/* `target` is the directory or the bucket's URL, as the command named it. `stale_ms` is the age at
+ * which a schedule is overdue, or 0 without a schedule. `warning` says what is wrong although the
+ * backup was made, or is "". */
+int backup_record_success(const char *data, enum backup_place place, const char *target,
+                          uint64_t started_ms, uint64_t stale_ms, const char *warning,
                           struct err *e) MUST_CHECK;
+/* Keeps the time of the last success. */
+int backup_record_failure(const char *data, enum backup_place place, const char *target,
+                          const char *cause, struct err *e) MUST_CHECK;
 
 /* Whether a backup was ever tried, or the operator has left an empty record. */
 bool backup_record_exists(const char *data);

@@ -417,6 +417,31 @@ def test_the_status_shows_local_backups(server, workdir):
     assert problems(server) == set()
 
 
+def test_a_good_backup_does_not_hide_the_failure_of_another_job(server, workdir):
+    def failures():
+        listed = server.get("/api/v1/status", unix=True).json["problems"]
+        return [json.dumps(problem) for problem in listed if problem["code"] == "backup_failing"]
+
+    near, far = str(workdir / "near"), str(workdir / "disk/far")
+    (workdir / "disk").mkdir()
+    server.cli("backup", far, check=0)
+    (workdir / "disk").rename(workdir / "away")
+    server.cli("backup", far, check=1)
+    server.cli("backup", str(workdir / "mis/typed"), check=1)
+    server.cli("backup", near, check=0)
+    assert len(failures()) == 1 and f"to {far}: " in failures()[0]
+    (workdir / "away").rename(workdir / "disk")
+    server.cli("backup", far, check=0)
+    assert failures() == []
+
+    # A directory that was given up does not stay in the status.
+    (workdir / "disk").rename(workdir / "away")
+    server.cli("backup", far, check=1)
+    edit(server.data / "last-local-backup", failed_ms=int(time.time() * 1000) - 2 * DAY_MS)
+    server.cli("backup", near, check=0)
+    assert failures() == []
+
+
 def test_a_mistaken_operand_makes_no_directory(server, workdir):
     cwd = workdir / "cwd"
     cwd.mkdir()
