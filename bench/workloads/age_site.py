@@ -21,6 +21,7 @@ FIRST_DAYS = 14  # these have the same size on all sites, so that a retention an
 EVENTS_PER_PERSON = 50
 RETURN_DAYS = 4  # a signed-in user comes back for this long
 VISITS_FROM_EVENTS = 500_000
+VISIT_DAYS_MAX = 200  # the table of visits holds only the newest days
 TABLE = "tallyman.events_v2"
 COPY_DAY = """INSERT INTO {table} ({columns}) SETTINGS insert_allow_materialized_columns = 1
     WITH {start_ms} + place * {spacing_ms} AS ms
@@ -126,7 +127,8 @@ def finish(build: pathlib.Path, data: pathlib.Path, days: int, events: int) -> N
             raise RuntimeError(f"the site has {found} events instead of {events}")
         request(data / "tallyman.sock", "DELETE", "/api/v1/projects/bench/event-retention", None)
         if events >= VISITS_FROM_EVENTS:
-            server.wait_until("the visits are built", lambda: describe("visits_v1", "active_parts") >= days, 5)
+            built = min(days, VISIT_DAYS_MAX)
+            server.wait_until("the visits are built", lambda: describe("visits_v1", "active_parts") >= built, 5)
         settle(server)
 
 
