@@ -217,6 +217,17 @@ def test_what_is_lost_is_built_again_without_an_alarm(server, loss):
     assert problems(server) <= before
 
 
+def test_a_sign_in_rebuilds_only_the_days_of_its_ids(server):
+    site = server.sites.pop()
+    site.send(*(view(f"other-{n}", "03-25T09:00") for n in range(100)), view("phone", "03-25T10:00"),
+              view("ann", "03-25T11:00"), view("bob", "03-27T10:00"))
+    before = site.approximate() and site.parts()
+    site.send(view("ann", "04-05T10:00", event="$identify", **{"$anon_distinct_id": "phone", "$session_id": "new"}))
+    wait_for(lambda: site.approximate() and site.parts()["2025-03-25"] != before["2025-03-25"])
+    assert site.check()["current"]["visitors"] == 102
+    assert site.parts()["2025-03-27"] == before["2025-03-27"]  # newer days are rebuilt first
+
+
 @integration
 @pytest.mark.parametrize("cause", ["links", "events", "loss"])
 def test_a_day_whose_replaced_part_has_returned_is_never_read(cause):

@@ -18,7 +18,7 @@
 #define RETRY_NS          (60 * NS_PER_S)
 #define BUILDS_PER_SURVEY 4u      /* or a busy site would build only its newest day */
 #define UNSTORED_MAX      500000u /* with more, the session table has to catch up first */
-#define ROWS_PER_LINK     20u     /* a day is rebuilt after one new link for so many of its rows */
+#define ROWS_PER_LINK     1000u   /* a day is rebuilt after one new link for so many of its rows */
 #define NOT_ENOUGH_SPACE  243     /* ClickHouse's code */
 
 static struct builder {

@@ -118,18 +118,27 @@ GROUP BY day
 SELECT stamp, events, unstored, (SELECT max(version) {{own links}}) AS links_version FROM ({{stamps}})
 SETTINGS {{settings}}
 
--- `changes` counts the links between IDs that follow each day's build, up to the next one. Before ClickHouse 24.11,
--- arrayMap never returns a constant, which roundDown needs.
+-- For each day, how many of its IDs have been linked since its build. Other links change none of its rows.
+-- To bound the join's memory, this counts one in `share` IDs.
+-- name: relinked IDs
+WITH (SELECT 1 + intDiv(count(), 200000) {{own links}}) AS share
+SELECT day, share * count() AS relinked
+FROM (
+  SELECT DISTINCT day, sender, linked_version
+  FROM (
+    SELECT toDate(began, {{zone}}) AS day, sender {{stored parts of the days}} AND sender % share = 0
+    UNION ALL
+    SELECT toDate(timestamp, {{zone}}) AS day, cityHash64(distinct_id) AS sender
+    {{own events}} AND {{range}} AND sender % share = 0) AS senders
+  INNER JOIN (
+    SELECT cityHash64(distinct_id) AS sender, max(version) AS linked_version
+    {{own links}} AND sender % share = 0 GROUP BY sender) AS latest USING (sender)) AS linked
+INNER JOIN (SELECT day, any(links_version) AS built_version {{own rows}} GROUP BY day) AS built USING (day)
+WHERE linked_version > built_version
+GROUP BY day
+
 -- Before 26.7, a restart can load a replaced part again. Its day is then `mixed`, also once the parts have merged.
 -- name: survey
-WITH
-  (SELECT groupArray((day, stamp, rules, rows, links_version, mixed)) FROM (
-    SELECT day, any(stamp) AS stamp, any(rules) AS rules, count() AS rows, any(links_version) AS links_version,
-      min(built_ms) != max(built_ms) AS mixed
-    {{own rows}} GROUP BY day)) AS held,
-  (SELECT groupArray((mark, n)) FROM (
-    SELECT roundDown(toUInt64(version - 1), arrayPushFront(tupleElement(held, 5), toUInt64(0))) AS mark, count() AS n
-    {{own links}} GROUP BY mark)) AS changes
 SELECT toUInt16(day) AS number, max(stamp) AS stamp, max(events) AS events, max(unstored) AS unstored,
   max(held_stamp) AS held_stamp, max(held_rules) AS held_rules, max(held_rows) AS rows, max(new_links) AS links,
   max(is_mixed) AS mixed
@@ -137,8 +146,9 @@ FROM (
   SELECT day, stamp, events, unstored, 0 AS held_stamp, 0 AS held_rules, 0 AS held_rows, 0 AS new_links, 0 AS is_mixed
   FROM ({{stamps}})
   UNION ALL
-  SELECT own.1, 0, 0, 0, own.2, own.3, own.4, arraySum(change -> if(change.1 >= own.5, change.2, 0), changes), own.6
-  FROM (SELECT arrayJoin(held) AS own))
+  SELECT day, 0, 0, 0, any(stamp), any(rules), count(), 0, min(built_ms) != max(built_ms) {{own rows}} GROUP BY day
+  UNION ALL
+  SELECT day, 0, 0, 0, 0, 0, 0, relinked, 0 FROM ({{relinked IDs}}))
 GROUP BY day
 ORDER BY day DESC
 SETTINGS {{settings}}

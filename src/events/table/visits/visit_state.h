@@ -89,7 +89,7 @@ void visit_work_end(struct visit_work *w);
 struct visit_finding {
     int64_t day;
     uint64_t stamp, events, unstored;             /* of its events now */
-    uint64_t held_stamp, held_rules, rows, links; /* of its rows, and the links made since */
+    uint64_t held_stamp, held_rules, rows, links; /* of its rows, and its IDs linked since */
     bool mixed;                                   /* its rows are of several builds */
 };
 typedef const struct visit_finding *finding_at;
