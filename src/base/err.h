@@ -124,6 +124,9 @@ enum err_code {
 };
 
 #define MUST_CHECK __attribute__((warn_unused_result))
+/* The release build zeroes every local variable. This spares a large one that is needed for each
+ * event or turn, and of which only the part that was written is read. */
+#define NOT_ZEROED __attribute__((uninitialized))
 
 struct err {
     int code;        /* ERR_ code, 0 when nothing happened */

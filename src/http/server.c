@@ -382,7 +382,7 @@ static void dispatch(struct http_server *s, const struct epoll_event *ev)
 
 bool http_read_arrivals(struct http_server *s)
 {
-    struct epoll_event events[EVENTS_PER_TURN];
+    struct epoll_event events[EVENTS_PER_TURN] NOT_ZEROED;
     int n =
         os_epoll_wait(s->epoll_fd, events, EVENTS_PER_TURN, 0); /* the next turn reports errors */
     bool any = false;
@@ -472,7 +472,7 @@ static int wait_ms(const struct http_server *s)
 
 static int turn(struct http_server *s, struct err *e)
 {
-    struct epoll_event events[EVENTS_PER_TURN];
+    struct epoll_event events[EVENTS_PER_TURN] NOT_ZEROED;
     const struct http_hooks *hooks = &s->config.hooks;
     int n = os_epoll_wait(s->epoll_fd, events, EVENTS_PER_TURN, wait_ms(s));
 

@@ -197,7 +197,7 @@ bool flaws_are_harmful(const struct flaws *f)
 
 int json_event_inspect(struct slice text, struct slice *value, bool *sound, struct err *e)
 {
-    struct flaws f;
+    struct flaws f NOT_ZEROED;
     *sound = false;
     if (text.len > TEXT_MAX) {
         return json_event_check(text, value, e);

@@ -268,7 +268,7 @@ SCAN_INLINE_CALLS static int check_text(struct slice text, bool non_finite, stru
 {
     static const char nothing[1];
     const char *start = text.len == 0 ? nothing : text.ptr;
-    struct check c;
+    struct check c NOT_ZEROED;
     c.end = start + text.len;
     c.code = 0;
     c.non_finite = non_finite;

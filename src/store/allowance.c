@@ -39,7 +39,7 @@ static struct allowance *entry_of(struct allowances *all, int64_t project)
 static struct allowances *loaded(struct store *s)
 {
     struct allowances *all = &s->account.allowances;
-    char path[OS_PATH_BYTES];
+    char path[OS_PATH_BYTES] NOT_ZEROED;
     struct buf text = {0};
     struct err e = {0};
 

@@ -235,6 +235,18 @@ static bool find_jwts(char *text, const char *end, bool overwrite)
     return found;
 }
 
+/* memmem takes several times as long, because most events have no percent sign. */
+static bool has_at_sign(const char *text, const char *end)
+{
+    const char *at = text;
+
+    while ((at = memchr(at, '%', (size_t)(end - at))) != nullptr &&
+           !begins_with(at, end, SLICE("%40"))) {
+        at++;
+    }
+    return at != nullptr || memchr(text, '@', (size_t)(end - text)) != nullptr;
+}
+
 /* True if the text has a token. */
 static bool find_tokens(char *text, const char *end, bool overwrite)
 {
@@ -243,9 +255,8 @@ static bool find_tokens(char *text, const char *end, bool overwrite)
     for (size_t i = 0; i < sizeof spellings / sizeof *spellings; i++) {
         found |= find_parameters(&spellings[i], text, end, overwrite);
     }
-    bool has_at_sign = memchr(text, '@', (size_t)(end - text)) != nullptr ||
-                       memmem(text, (size_t)(end - text), "%40", 3) != nullptr;
-    for (size_t i = 0; has_at_sign && i < sizeof scheme_ends / sizeof *scheme_ends; i++) {
+    bool may_have_password = has_at_sign(text, end);
+    for (size_t i = 0; may_have_password && i < sizeof scheme_ends / sizeof *scheme_ends; i++) {
         found |= find_passwords(&scheme_ends[i], text, end, overwrite);
     }
     return find_jwts(text, end, overwrite) || found;

@@ -125,7 +125,7 @@ static void pack(struct queue_event *ev, char memory[COMPRESSED_MAX])
 
 bool event_row_pack(struct queue_event *ev, struct arena *arena)
 {
-    char memory[COMPRESSED_MAX];
+    char memory[COMPRESSED_MAX] NOT_ZEROED;
 
     pack(ev, memory);
     if (ev->packed.block.len != 0) {
@@ -148,7 +148,7 @@ int event_row_insert(struct sqlite3_stmt *st, int64_t id, const struct queue_eve
                      struct err *e)
 {
     struct stored row = {.id = id, .ev = *ev};
-    char memory[COMPRESSED_MAX];
+    char memory[COMPRESSED_MAX] NOT_ZEROED;
 
     if (!ev->packed.done) {
         pack(&row.ev, memory);
@@ -274,7 +274,7 @@ int event_row_read(struct sqlite3_stmt *row, struct arena *arena, struct queue_e
 static void sql_is_damaged(struct sqlite3_context *context, int count, struct sqlite3_value **value)
 {
     struct stored row;
-    char text[COMPRESSED_MAX];
+    char text[COMPRESSED_MAX] NOT_ZEROED;
 
     (void)count;
     sqlite3_result_int(context,
@@ -285,7 +285,7 @@ static void sql_is_damaged(struct sqlite3_context *context, int count, struct sq
 static void sql_text(struct sqlite3_context *context, int count, struct sqlite3_value **value)
 {
     int64_t size = sqlite3_value_int64(value[1]);
-    char text[COMPRESSED_MAX];
+    char text[COMPRESSED_MAX] NOT_ZEROED;
 
     (void)count;
     if (size == 0) {
