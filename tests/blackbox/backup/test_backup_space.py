@@ -158,6 +158,8 @@ def test_nothing_is_freed_for_a_loss_that_no_run_has_refused_yet(start, remote, 
     site = start(env={"TALLYMAN_ENGINE": "on" if lost == "engine" else "off"})
     data = site.server.data
     append(site.server, "first")
+    if lost == "engine":  # a backup from before its first start has no engine to lose
+        wait_for(lambda: "project queries are open" in site.server.log)
     remote.backup(data)
     before = set(data.glob("offsite/copy/**/*"))
     site.server.stop()
