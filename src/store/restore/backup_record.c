@@ -2,22 +2,19 @@
 #include "store/restore/backup_record.h"
 
 #include <stdio.h>
-#include <string.h>
 
-#include "base/hash.h"
 #include "base/metrics.h"
 #include "base/problem.h"
 #include "base/timefmt.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "store/restore/backup_targets.h"
 #include "json/field.h"
 #include "json/read.h"
 #include "json/writer.h"
 
-#define RECORD_MAX       4096
+#define RECORD_MAX       16384
 #define DEFAULT_STALE_MS (UINT64_C(48) * 3600 * 1000)
-
-static constexpr size_t TARGETS_MAX = 16;
 
 static const char *const names[BACKUP_PLACES] = {"local", "offsite"};
 static const char *const files[BACKUP_PLACES] = {"last-local-backup", "last-offsite-backup"};
@@ -49,28 +46,8 @@ struct record {
     uint64_t stale_ms;
     char error[1024]; /* of a later run */
     char warning[BACKUP_WARNING_BYTES];
-    uint64_t targets[TARGETS_MAX]; /* keys of those with a good backup, the latest first; 0: none */
-    uint64_t failed_ms;
-    uint64_t failed_key; /* 0 unless the target of `error` was among them */
-    char failed_target[200];
+    struct backup_targets targets;
 };
-
-/* Never 0. */
-static uint64_t key_of(const char *target)
-{
-    return UINT64_C(1) + crc32c(0, target, strlen(target));
-}
-
-/* The position of `key`, or else the last one. */
-static size_t find_target(const struct record *record, uint64_t key)
-{
-    size_t at = 0;
-
-    while (at < TARGETS_MAX - 1 && record->targets[at] != key) {
-        at++;
-    }
-    return at;
-}
 
 static uint64_t time_in(struct slice object, const char *name)
 {
@@ -97,18 +74,7 @@ static void load(const char *data, enum backup_place place, struct record *out)
     if (!json_member_text(object, SLICE("warning"), out->warning, sizeof out->warning)) {
         out->warning[0] = '\0';
     }
-    out->failed_ms = time_in(object, "failed_ms");
-    out->failed_key = json_u64_or_zero(object, "failed_key");
-    if (!json_member_text(object, SLICE("failed_target"), out->failed_target,
-                          sizeof out->failed_target)) {
-        out->failed_target[0] = '\0';
-    }
-    struct slice targets, key;
-    struct json_iter it =
-        json_iter_array(json_member(object, SLICE("targets"), &targets) ? targets : SLICE("[]"));
-    for (size_t i = 0; i < TARGETS_MAX && json_next_element(&it, &key); i++) {
-        out->targets[i] = json_u64(key, &out->targets[i]) ? out->targets[i] : 0;
-    }
+    backup_targets_read(object, &out->targets);
 }
 
 static int save(const char *data, enum backup_place place, const struct record *record,
@@ -121,14 +87,7 @@ static int save(const char *data, enum backup_place place, const struct record *
     jw_uint(&b, "stale_ms", record->stale_ms);
     jw_cstr(&b, "error", error);
     jw_cstr(&b, "warning", record->warning);
-    jw_uint(&b, "failed_ms", record->failed_ms);
-    jw_uint(&b, "failed_key", record->failed_key);
-    jw_cstr(&b, "failed_target", record->failed_target);
-    jw_array(&b, "targets");
-    for (size_t i = 0; i < TARGETS_MAX && record->targets[i] != 0; i++) {
-        jw_uint(&b, nullptr, record->targets[i]);
-    }
-    jw_end_array(&b);
+    backup_targets_put(&b, &record->targets);
     jw_end_object(&b);
     int r = b.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
                      : os_replace_in(data, files[place], buf_slice(&b), e);
@@ -136,46 +95,27 @@ static int save(const char *data, enum backup_place place, const struct record *
     return r;
 }
 
-/* Another job's failure must outlast this success. But its target may have been given up for this
- * one, so it is dropped once a daily job would have failed again. A target that never had a good
- * backup is usually a typing mistake. */
-static bool failed_elsewhere(const struct record *record, uint64_t key, uint64_t now_ms)
-{
-    return record->failed_key != 0 && record->failed_key != key &&
-           now_ms < record->failed_ms + DEFAULT_STALE_MS;
-}
-
 int backup_record_success(const char *data, enum backup_place place, const char *target,
                           uint64_t started_ms, uint64_t stale_ms, const char *warning,
                           struct err *e)
 {
     struct record record;
-    uint64_t key = key_of(target);
 
     load(data, place, &record);
-    memmove(record.targets + 1, record.targets, find_target(&record, key) * sizeof key);
-    record.targets[0] = key;
-    record.failed_key = failed_elsewhere(&record, key, started_ms) ? record.failed_key : 0;
+    backup_targets_note_success(&record.targets, target, started_ms);
     record.started_ms = started_ms;
     (void)snprintf(record.warning, sizeof record.warning, "%s", warning);
     record.stale_ms = stale_ms != 0 ? stale_ms : record.stale_ms;
-    return save(data, place, &record, record.failed_key != 0 ? record.error : "", e);
+    return save(data, place, &record, backup_targets_error(&record.targets), e);
 }
 
 int backup_record_failure(const char *data, enum backup_place place, const char *target,
                           const char *cause, struct err *e)
 {
     struct record record;
-    uint64_t key = key_of(target), now_ms = os_clock_real_ms();
 
     load(data, place, &record);
-    bool is_known = record.targets[find_target(&record, key)] == key;
-    if (!is_known && failed_elsewhere(&record, key, now_ms)) {
-        return 0; /* a success would remove this failure, and the other with it */
-    }
-    record.failed_ms = now_ms;
-    record.failed_key = is_known ? key : 0;
-    (void)snprintf(record.failed_target, sizeof record.failed_target, "%s", target);
+    backup_targets_note_failure(&record.targets, target, cause, os_clock_real_ms());
     return save(data, place, &record, cause, e);
 }
 
@@ -205,9 +145,7 @@ static void update_problems(const struct record *record, const char *name, uint6
                                             : newest_ms + DEFAULT_STALE_MS;
     char started[TIMEFMT_MS_LEN + 1];
 
-    if (record->error[0] != '\0' && record->failed_key != 0 && record->targets[1] != 0) {
-        problem_raise(&failing, name, "to %s: %s", record->failed_target, record->error);
-    } else if (record->error[0] != '\0') {
+    if (record->error[0] != '\0') {
         problem_raise(&failing, name, "%s", record->error);
     } else {
         problem_clear(&failing, name);

@@ -422,23 +422,31 @@ def test_a_good_backup_does_not_hide_the_failure_of_another_job(server, workdir)
         listed = server.get("/api/v1/status", unix=True).json["problems"]
         return [json.dumps(problem) for problem in listed if problem["code"] == "backup_failing"]
 
-    near, far = str(workdir / "near"), str(workdir / "disk/far")
-    (workdir / "disk").mkdir()
-    server.cli("backup", far, check=0)
-    (workdir / "disk").rename(workdir / "away")
-    server.cli("backup", far, check=1)
-    server.cli("backup", str(workdir / "mis/typed"), check=1)
-    server.cli("backup", near, check=0)
-    assert len(failures()) == 1 and f"to {far}: " in failures()[0]
-    (workdir / "away").rename(workdir / "disk")
-    server.cli("backup", far, check=0)
+    def back_up(name, check):
+        done = subprocess.run([BINARY, "backup", name, "--data", server.data], cwd=workdir, capture_output=True,
+                              timeout=HANG_SECONDS)
+        assert done.returncode == check, done.stderr
+
+    for disk in "one", "two":
+        (workdir / disk).mkdir()
+        back_up(f"{workdir}/{disk}/b/", 0)
+        (workdir / disk).rename(workdir / f"absent-{disk}")
+    for name in "one/b", "two/b", "mis/typed":
+        back_up(name, 1)
+    (workdir / "absent-two").rename(workdir / "two")
+    back_up("./two//b", 0)
+    assert len(failures()) == 1 and "to one/b: " in failures()[0]
+    (workdir / "absent-one").rename(workdir / "one")
+    back_up(f"{workdir}/one/b", 0)
     assert failures() == []
 
     # A directory that was given up does not stay in the status.
-    (workdir / "disk").rename(workdir / "away")
-    server.cli("backup", far, check=1)
-    edit(server.data / "last-local-backup", failed_ms=int(time.time() * 1000) - 2 * DAY_MS)
-    server.cli("backup", near, check=0)
+    (workdir / "one").rename(workdir / "absent-one")
+    back_up("one/b", 1)
+    record = server.data / "last-local-backup"
+    failed, other = json.loads(record.read_text())["targets"]
+    edit(record, targets=[failed | {"failed_ms": failed["failed_ms"] - 2 * DAY_MS}, other])
+    back_up("two/b", 0)
     assert failures() == []
 
 
