@@ -2,14 +2,17 @@
 -- person, so the events are searched too.
 
 -- Only the few given IDs go through the slower pattern, which also takes typographic quotes and other spaces.
--- An ID that was copied from a list or a mail header is also tried without the punctuation around it.
+-- An ID that was copied from a list or a mail header is also tried without the punctuation around it. A row of a
+-- table, or a name with an address, is also tried field by field.
 -- name: missed users
 WITH
   text -> lowerUTF8(replaceAll(replaceAll(replaceAll(text, ' ', ''), '"', ''), '\'', '')) AS plain,
   text -> arrayDistinct([text, replaceRegexpAll(text, '^(?:[<,;]|mailto:)+|[>,;]+$', '')]) AS spellings,
   wanted AS (
-    SELECT given, arrayJoin(spellings(plain(replaceRegexpAll(given, '[\\s\\p{Z}\\x{FEFF}`“”„‘’]', '')))) AS key
-    FROM (SELECT arrayJoin([{{IDs}}]) AS given) WHERE key != ''),
+    SELECT given, arrayJoin(spellings(plain(replaceRegexpAll(field, '[\\s\\p{Z}\\x{FEFF}`“”„‘’]', '')))) AS key
+    FROM (
+      SELECT arrayJoin([{{IDs}}]) AS given, arrayJoin(arrayPushFront(splitByRegexp('[,;<>\\t]', given), given)) AS field)
+    WHERE key != ''),
   remaining AS ({{remaining users}})
 SELECT DISTINCT {{columns}} FROM (
   SELECT DISTINCT given, id FROM wanted JOIN remaining USING key WHERE id != given ORDER BY given, id LIMIT 10 BY given)

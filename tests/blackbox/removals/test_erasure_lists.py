@@ -28,12 +28,13 @@ def test_an_id_that_resembles_a_remaining_user_exits_with_4(client):
                 event("Only Events"), identify("bob", "bob-phone", set={"email": "bob@example.org"}))
     client.settle()
     meant = {"ann@example.org": "u42", '"u42"': "u42", "U42": "u42", "“u42”\u00a0": "u42", "onlyevents": "Only Events",
-             '"u42",': "u42", "<ann@example.org>;": "u42", "mailto:ann@example.org": "u42"}
+             '"u42",': "u42", "<ann@example.org>;": "u42", "mailto:ann@example.org": "u42",
+             "u42,2026-01-02": "u42", "Ann Lee <ann@example.org>": "u42"}
     said = erase(client, *meant, "nobody", '""', ",", check=4).stderr
     assert {json.loads(given): json.loads(user) for given, user in
             re.findall(r'(".*") erased nobody, but the user (".*") remains', said)} == meant
     assert 'the user "u42" remains' in client.erase("U42", check=4).stderr
-    for ordinary in ["bob", "bob-phone"], ["bob"], ["bob@example.org"], ["never seen"], ["U42", "u42"]:
+    for ordinary in ["bob", "bob-phone"], ["bob"], ["bob@example.org"], ["never seen"], ["Lee, Ann"], ["U42", "u42"]:
         assert "remains" not in erase(client, *ordinary).stderr
     assert client.users() == ["Only Events"]
 
