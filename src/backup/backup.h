@@ -95,6 +95,7 @@ struct backup {
     struct err engine_error; /* why the engine's data was left out */
     struct err surplus_kept; /* why no older backup was removed to make room */
     uint64_t removed_early;  /* backups that the default number would have retained */
+    bool last_is_damaged;    /* a file of the last backup differs from its list */
     bool measuring;          /* backup_measure runs: nothing is written */
     uint64_t measured_bytes;
 };

@@ -143,8 +143,11 @@ static bool keep(struct backup *b, const char *old_path, const char *path,
     uint8_t digest[SHA256_LEN];
     struct os_stat st;
     if (backup_join(from, b->old_tree, old_path, e) != 0 ||
-        backup_join(to, b->tree, path, e) != 0 || os_stat(from, &st) != 0 ||
-        st.size != known->size) {
+        backup_join(to, b->tree, path, e) != 0) {
+        return false;
+    }
+    if (os_stat(from, &st) != 0 || st.size != known->size) {
+        b->last_is_damaged = true;
         return false;
     }
     if (b->measuring) {
@@ -160,6 +163,7 @@ static bool keep(struct backup *b, const char *old_path, const char *path,
     bool sound = run_through(b, fd, -1, known->size, path, digest, e) == 0 &&
                  memcmp(digest, known->sha256, sizeof digest) == 0;
     (void)os_close(fd);
+    b->last_is_damaged |= !sound;
     return sound && os_link(from, to) == 0;
 }
 

@@ -165,5 +165,8 @@ void restore_suggest_verified(const char *dir, const struct offsite_target *buck
 
     if (each_backup(dir, bucket, suggest_if_verified, &search, &(struct err){0}) == 0) {
         output_error("restore", "no verified backup precedes this one; --list shows all backups");
+    } else if (bucket->url == nullptr) {
+        output_error("restore", "backups share unchanged files, so that one can have the same "
+                                "damage; `tallyman verify --backup` says which are intact");
     }
 }

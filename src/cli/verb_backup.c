@@ -100,13 +100,19 @@ static void describe_faults(const struct backup *k, char out[BACKUP_WARNING_BYTE
 {
     bool damaged = k->about.file_violations > 0;
     int n = snprintf(out, BACKUP_WARNING_BYTES, "%s", damaged ? BACKUP_FILES_WARNING : "");
+    if (k->last_is_damaged) {
+        n += snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n,
+                      "%sa file of an earlier backup is damaged, and was copied again: check the "
+                      "backup's disk, and find the damaged backups with `tallyman verify --backup`",
+                      n > 0 ? "; " : "");
+    }
     if (k->removed_early > 0) {
         uint64_t count = backup_count(k->dir, k->about.number);
         (void)snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n,
                        "%sthe disk has room for only %" PRIu64
                        " backups, so the oldest went early: "
                        "free some space, or accept fewer with --keep %" PRIu64,
-                       damaged ? "; " : "", count, count - 1);
+                       n > 0 ? "; " : "", count, count - 1);
     }
 }
 

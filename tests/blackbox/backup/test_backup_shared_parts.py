@@ -3,7 +3,7 @@ import json
 import os
 
 import pytest
-from backup_kit import run
+from backup_kit import problems, run
 from backup_world import flip
 from mutation_client import Client
 
@@ -38,6 +38,8 @@ def test_a_renamed_part_is_shared_unless_its_copy_is_damaged(server, workdir):
 
     flip(new)
     run("verify", "--backup", place, "--number", 2, code=3)
+    assert ("backup_impaired", "local") not in problems(server)
     mutate_and_back_up()
+    assert ("backup_impaired", "local") in problems(server)
     assert not largest_file(place / "tree-000003").samefile(new)
     run("restore", place, "--data", workdir / "restored", "--verify")
