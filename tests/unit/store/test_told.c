@@ -484,6 +484,8 @@ static void end_paused(void *ctx, int r)
 #define FILTER "SELECT project, uuid FROM receipts WHERE"
 /* Gauges are read again a second later. */
 #define GAUGES "SELECT ifnull(sum(pending_events)"
+/* So are the projects that are active; until then, the last result stays. */
+#define ACTIVE "SELECT min(project), nullif(max(project)"
 /* Without this list, stopped projects get a new daily allowance; the log says so. */
 #define STOPPED "reserve/stopped"
 
@@ -502,7 +504,7 @@ static void test_opening(void **state)
          begin_nothing,
          run_open,
          end_empty,
-         {QUIET, FILTER, GAUGES, STOPPED},
+         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED},
          false,
          0,
          2},
@@ -510,7 +512,7 @@ static void test_opening(void **state)
          begin_file,
          run_open,
          end_same,
-         {QUIET, FILTER, GAUGES, STOPPED},
+         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED},
          false,
          0,
          2},
@@ -546,7 +548,7 @@ static void test_going_forward(void **state)
         "DELETE FROM delivery_ready; DELETE FROM project_counters",
     };
     const struct told_op op = {
-        "bring forward", begin_file, run_open, end_same, {QUIET, FILTER, GAUGES, STOPPED},
+        "bring forward", begin_file, run_open, end_same, {QUIET, FILTER, GAUGES, ACTIVE, STOPPED},
         false,           0,          2};
     (void)state;
     for (size_t i = 0; i < sizeof older / sizeof *older; i++) {
@@ -577,7 +579,7 @@ static void test_jobs(void **state)
          begin_open,
          run_own_merge,
          end_same,
-         {QUIET, FILTER, GAUGES, STOPPED},
+         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED},
          false,
          0,
          6},
