@@ -228,6 +228,21 @@ def test_a_sign_in_rebuilds_only_the_days_of_its_ids(server):
     assert site.parts()["2025-03-27"] == before["2025-03-27"]  # newer days are rebuilt first
 
 
+def test_a_deleted_person_s_ids_count_apart_again(server):
+    site = server.sites.pop()
+    site.send(view("phone", "03-25T10:00"), view("laptop", "03-25T11:00"), view("bob", "03-27T10:00"),
+              *(view("ann", "04-05T10:00", event="$identify", **{"$anon_distinct_id": device})
+                for device in ("phone", "laptop")))
+    wait_for(lambda: site.approximate()["current"]["visitors"] == 2)
+    before = site.parts()
+    person = site.sql(f"SELECT any(person_id) FROM tallyman.person_ids_v1 FINAL WHERE project = '{site.name}'"
+                      " AND distinct_id = 'ann'")
+    assert site.request("DELETE", f"/api/v1/projects/{site.name}/persons/{person}").status == 202
+    wait_for(lambda: site.approximate()["current"]["visitors"] == 3)
+    site.check()
+    assert site.parts()["2025-03-27"] == before["2025-03-27"]
+
+
 @integration
 @pytest.mark.parametrize("cause", ["links", "events", "loss"])
 def test_a_day_whose_replaced_part_has_returned_is_never_read(cause):

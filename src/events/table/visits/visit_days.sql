@@ -137,6 +137,14 @@ INNER JOIN (SELECT day, any(links_version) AS built_version {{own rows}} GROUP B
 WHERE linked_version > built_version
 GROUP BY day
 
+-- A removed link no longer has its ID, so its days are found by the person that was deleted.
+-- name: rows of deleted persons
+WITH (SELECT 1 + intDiv(count(), 200000) {{own links}}) AS share
+SELECT day, share * count() AS relinked {{own rows}} AND who IN (
+  SELECT cityHash64(person_id) AS person FROM tallyman.persons_v1 WHERE project = {{project}} AND person % share = 0
+  GROUP BY person HAVING argMax(is_deleted, version))
+GROUP BY day
+
 -- Before 26.7, a restart can load a replaced part again. Its day is then `mixed`, also once the parts have merged.
 -- name: survey
 SELECT toUInt16(day) AS number, max(stamp) AS stamp, max(events) AS events, max(unstored) AS unstored,
@@ -148,7 +156,9 @@ FROM (
   UNION ALL
   SELECT day, 0, 0, 0, any(stamp), any(rules), count(), 0, min(built_ms) != max(built_ms) {{own rows}} GROUP BY day
   UNION ALL
-  SELECT day, 0, 0, 0, 0, 0, 0, relinked, 0 FROM ({{relinked IDs}}))
+  SELECT day, 0, 0, 0, 0, 0, 0, relinked, 0 FROM ({{relinked IDs}})
+  UNION ALL
+  SELECT day, 0, 0, 0, 0, 0, 0, relinked, 0 FROM ({{rows of deleted persons}}))
 GROUP BY day
 ORDER BY day DESC
 SETTINGS {{settings}}
