@@ -9,6 +9,7 @@
 #include "cli/command_form.h"
 #include "net/key_file.h"
 #include "net/net.h"
+#include "os/file.h"
 #include "os/text_file.h"
 #include "json/tolerant.h"
 #include "json/writer.h"
@@ -96,18 +97,13 @@ static void put_list(struct buf *body, const char *name, const char *value)
 /* The server has another working directory. */
 static int put_absolute_path(struct buf *body, const char *name, const char *path, struct err *e)
 {
-    char *here = realpath(".", NULL);
-    struct buf absolute = {0};
+    char absolute[OS_PATH_BYTES];
+    int r = path_absolute(absolute, path, e);
 
-    if (here == NULL) {
-        return err_set(e, ERR_USAGE, "cannot find the working directory; give an absolute path");
+    if (r == 0) {
+        jw_cstr(body, name, absolute);
     }
-    buf_printf(&absolute, "%s/%s", here, path);
-    jw_text(body, name, buf_slice(&absolute));
-    body->failed = body->failed || absolute.failed;
-    buf_free(&absolute);
-    free(here);
-    return 0;
+    return r;
 }
 
 static bool read_number(const struct field *f, const char *value, uint64_t *number)

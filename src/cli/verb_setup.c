@@ -56,20 +56,13 @@ static int choose_proxy(struct setup *s, const char *name, struct err *e)
 
 static int find_settings(struct setup *s, const char *given, struct err *e)
 {
-    char directory[OS_PATH_BYTES];
-
     if (given == NULL) {
         return config_installed_settings(s->settings_path, sizeof s->settings_path)
                    ? 0
                    : err_set(e, ERR_USAGE,
                              "this program has no installed settings; name a file with --config");
     }
-    if (given[0] == '/') {
-        return path_join(s->settings_path, "", given + 1, e);
-    }
-    return getcwd(directory, sizeof directory) != NULL
-               ? path_join(s->settings_path, directory, given, e)
-               : err_os(e, -errno, "find the directory of", given);
+    return path_absolute(s->settings_path, given, e);
 }
 
 /* `package` provides the file's directory, or is NULL. */

@@ -1,5 +1,5 @@
-/* Built from the calls of os.h, so that tests can inject faults. os_copy_to_memory and the two
- * _unhooked functions call the system directly. */
+/* Built from the calls of os.h, so that tests can inject faults. path_absolute, os_copy_to_memory and
+ * the two _unhooked functions call the system directly. */
 #include "os/file.h"
 
 #include <errno.h>
@@ -26,6 +26,19 @@ static int join(char out[OS_PATH_BYTES], const char *dir, const char *name, cons
 int path_join(char out[OS_PATH_BYTES], const char *dir, const char *name, struct err *e)
 {
     return join(out, dir, name, "", e);
+}
+
+int path_absolute(char out[OS_PATH_BYTES], const char *path, struct err *e)
+{
+    char directory[OS_PATH_BYTES];
+
+    if (path[0] == '/') {
+        return path_join(out, "", path + 1, e);
+    }
+    if (getcwd(directory, sizeof directory) == nullptr) {
+        return err_os(e, -errno, "find the working directory for", path);
+    }
+    return path_join(out, directory, path, e);
 }
 
 int64_t os_read_file(const char *path, void *out, size_t size)

@@ -11,6 +11,9 @@
 /* Writes "dir/name". Returns ERR_IO if the path is too long. */
 int path_join(char out[OS_PATH_BYTES], const char *dir, const char *name, struct err *e) MUST_CHECK;
 
+/* Writes the path, after the working directory if it is relative. Links are not followed. */
+int path_absolute(char out[OS_PATH_BYTES], const char *path, struct err *e) MUST_CHECK;
+
 /* Whether the path, or dir/name, certainly does not exist. One that cannot be examined is not
  * missing, so that its next use reports why. */
 bool path_is_missing(const char *path);

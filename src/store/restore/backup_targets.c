@@ -4,7 +4,6 @@
 
 #include <stdio.h>
 #include <string.h>
-#include <unistd.h>
 
 #include "base/hash.h"
 #include "os/file.h"
@@ -14,8 +13,10 @@
 constexpr uint64_t FAILURE_LASTS_MS = UINT64_C(48) * 3600 * 1000;
 
 /* Leaves out empty components and ".", so that a/b, ./a//b and a/b/ are equal. */
-static uint32_t hash_components(uint32_t hash, const char *path)
+static uint32_t hash_components(const char *path)
 {
+    uint32_t hash = 0;
+
     for (size_t length; *(path += strspn(path, "/")) != '\0'; path += length) {
         length = strcspn(path, "/");
         if (length != 1 || path[0] != '.') {
@@ -27,13 +28,11 @@ static uint32_t hash_components(uint32_t hash, const char *path)
 
 static uint64_t key_of(const char *name)
 {
-    char directory[OS_PATH_BYTES];
-    bool is_relative = name[0] != '/' && strstr(name, "://") == nullptr;
-    uint32_t start = is_relative && getcwd(directory, sizeof directory) != nullptr
-                         ? hash_components(0, directory)
-                         : 0;
+    char absolute[OS_PATH_BYTES];
+    struct err ignored;
+    bool is_path = strstr(name, "://") == nullptr && path_absolute(absolute, name, &ignored) == 0;
 
-    return UINT64_C(1) + hash_components(start, name);
+    return UINT64_C(1) + hash_components(is_path ? absolute : name);
 }
 
 void backup_targets_read(struct slice record, struct backup_targets *out)
