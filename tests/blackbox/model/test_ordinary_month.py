@@ -28,6 +28,8 @@ DATA_DISK_MIB, BACKUP_DISK_MIB = 1024, 160
 FILE_MIB, FILES_A_DAY = 5, 4
 # On these days, the site sends more than a project may in the space that is kept for light use.
 CAMPAIGN_DAYS, CAMPAIGN_VISITORS, CAMPAIGN_VIEWS = (24, 27), 500, 10
+# No part of it is a secret, although its parameters' names resemble those that are masked.
+CAMPAIGN_URL = "https://shop.example:8443/sale/@spring?passengers=1200&hotpot=large&code=SPRINGSALE2026ALL"
 PROPERTIES = {f"$property_{n}": f"value {n} of a browser's event, as posthog-js has many" for n in range(34)}
 
 
@@ -133,7 +135,7 @@ class Month:
         for _ in range(CAMPAIGN_VISITORS):
             device = self.uuid7()
             properties = {**PROPERTIES, "token": self.token, "distinct_id": device, "$device_id": device,
-                          "$session_id": self.uuid7(), "$current_url": "https://shop.example/sale"}
+                          "$session_id": self.uuid7(), "$current_url": CAMPAIGN_URL}
             views = [{"event": "$pageview", "uuid": self.uuid7(), "properties": properties}
                      for _ in range(CAMPAIGN_VIEWS)]
             statuses.add(self.server.request("POST", "/e/", json.dumps(views)).status)
@@ -161,6 +163,7 @@ class Month:
         """The backend had this user's email address before they signed up."""
         user = f"user-{self.day - 2}-2"
         self.run("person", "erase", "shop", user, "--yes")
+        self.run("person", "erase", "shop", f"Lee, Ann <never-came-{self.day}@example.org>", "--yes")
         self.visitors = [visitor for visitor in self.visitors if visitor.user != user]
         self.expect("events with the erased address",
                     self.count(f"raw_events WHERE position(properties, 'lead-{self.day - 2}-2@') > 0"), 0)
@@ -169,7 +172,9 @@ class Month:
         return int(self.run("query", "shop", f"SELECT count() FROM {source}", "--format", "csv").split()[-1])
 
     def back_up(self):
-        self.run("backup", self.backups)
+        self.run("backup", f"{self.backups}/" if self.day % 2 else self.backups)
+        if self.day % 7 == 6:
+            self.run("backup", self.workdir / "weekly")
 
     def check_the_status(self):
         caused = {"backup_impaired"} if self.day > 0 else set()  # the disk holds fewer than seven
@@ -207,6 +212,9 @@ class Month:
         traffic = self.json("analyze", "traffic", *period)["current"]
         self.expect("visitors and views", (traffic["visitors"], traffic["views"]),
                     (len(kept), sum(each.views for each in kept)))
+        unmasked = f"events WHERE JSONExtractString(properties, '$current_url') = '{CAMPAIGN_URL}'"
+        self.expect("views with the campaign's whole URL", self.count(unmasked),
+                    len(CAMPAIGN_DAYS) * CAMPAIGN_VISITORS * CAMPAIGN_VIEWS)
         revenue = self.json("analyze", "trend", *period, "--event", "order", "--sum", "amount")
         self.expect("revenue", revenue["totals"][0]["sum"], sum(each.paid for each in kept))
 
