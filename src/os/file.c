@@ -1,5 +1,5 @@
-/* Built from the calls of os.h, so that tests can inject faults. path_absolute, os_copy_to_memory and
- * the two _unhooked functions call the system directly. */
+/* Built from the calls of os.h, so that tests can inject faults. path_absolute, os_copy_to_memory
+ * and the two _unhooked functions call the system directly. */
 #include "os/file.h"
 
 #include <errno.h>
