@@ -65,6 +65,12 @@ static bool print_persons(struct slice body)
                                api_text(body, "persons"));
 }
 
+static bool print_found(struct slice body)
+{
+    return command_print_table(operation_find("search-persons")->output->members,
+                               api_text(body, "persons"));
+}
+
 /* Standard output has only the table; undelivered events are a warning, as for a report. */
 static int list_persons(struct command *c)
 {
@@ -83,6 +89,7 @@ static int list_persons(struct command *c)
 
 const struct command_style person_styles[] = {
     {.operation = "list-persons", .run = list_persons, .print = print_persons},
+    {.operation = "search-persons", .run = list_persons, .print = print_found},
     {.operation = "build-persons",
      .run = build,
      .help =

@@ -29,7 +29,11 @@ static bool print_resumed(struct slice state)
 {
     struct slice list, deletion;
 
-    print_state(state);
+    if (slice_eq(api_text(state, "paused"), SLICE("true"))) {
+        print_state(state);
+    } else {
+        output_printf("deliveries are resumed\n");
+    }
     if (json_member(state, SLICE("held_deletions"), &list)) {
         for (struct json_iter it = json_iter_array(list); json_next_element(&it, &deletion);) {
             api_print(deletion, "tallyman project delete {id}: {last_error}\n");

@@ -52,7 +52,8 @@ KIND(backup_missing, false, "This data directory has never been backed up",
 KIND(deliveries_paused, false, "Deliveries are paused",
      "Data is still accepted, and waits until you run `tallyman sinks resume`.");
 KIND(engine_missing, false, "The analytics engine is not installed",
-     "Install its library, or set `clickhouse_url` and restart. Events stay queued.");
+     "Install the package tallyman-engine, or run scripts/engine in a source tree. Or set "
+     "`clickhouse_url` and restart. Events stay queued.");
 KIND(child_restarting, false, "A child process is not running",
      "It restarts by itself. If this repeats, check the log, memory and disk space.");
 KIND(no_destination, false, "Events have no destination",

@@ -80,6 +80,8 @@ def test_filters_and_text_combine(client):
     assert [person["distinct_ids"] for person in json.loads(printed)["persons"]] == [["user-10"]]
     table = client.server.cli("person", "list", client.name, "--limit", "2", check=0).stdout
     assert len(table.splitlines()) == 1 + 2, "only the header and the persons"
+    table = client.server.cli("person", "search", client.name, "user-10", check=0).stdout
+    assert len(table.splitlines()) == 1 + 1, "only the header and the person"
 
 
 def test_a_capitalized_email_or_name_is_found_and_shown(client):
