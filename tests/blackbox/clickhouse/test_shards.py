@@ -291,8 +291,11 @@ def test_a_removal_ends_only_when_every_shard_confirms_it(site, removal, fault):
     with removal(site) as ended:
         with fault(site, 3):
             site.server.cli("sinks", "resume", check=0)
-            waiting = site.server.cli("wait", site.name, "--timeout", "1" if fault is outage else "10", check=1).stderr
-            assert not ended() and (fault is not outage or "shard 3" in waiting), waiting
+            if fault is outage:
+                wait_for(lambda: "shard 3" in site.server.cli("wait", site.name, "--timeout", "1", check=1).stderr)
+            else:
+                site.server.cli("wait", site.name, "--timeout", "10", check=1)
+            assert not ended()
         wait_for(ended)
 
 
