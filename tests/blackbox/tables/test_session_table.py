@@ -177,7 +177,9 @@ def test_a_conversion_belongs_to_the_visit_that_led_to_it(server):
         totals = site.report("trend", event=event, breakdown=breakdown)["totals"]
         assert [(row["value"], row["persons"]) for row in totals] == [(value, 4)]
     steps = site.report("funnel", steps=["$pageview", "signup"], breakdown="$session_channel")["steps"]
-    assert [(step["value"], step["persons"]) for step in steps] == [("search", 10), ("search", 4)]
+    # The four also enter the funnels of their two later visits, after which nobody signs up.
+    assert [(step["value"], step["persons"]) for step in steps] == [
+        ("search", 10), ("search", 4), ("direct", 4), ("direct", 0), ("email", 4), ("email", 0)]
 
 
 def test_a_month_is_compared_with_the_month_before(server):
