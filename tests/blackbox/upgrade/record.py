@@ -30,7 +30,8 @@ from site_0_1_0 import WEBHOOK_ADDRESS, destinations
 from site_0_2_0 import bucket_options
 from site_0_3_0 import PERIOD
 from site_0_8_0 import PROXIES, append_orders, run_setup
-from site_0_11_0 import ACCOUNTS, Site
+from site_0_11_0 import ACCOUNTS
+from site_0_12_0 import Site
 from upgrade_support import send
 from visit_checks import EAGER
 from waiting import HANG_SECONDS
@@ -129,6 +130,7 @@ proof {{proven}}
 check proof.json --vkey vkey.txt
 check checkpoint.txt --vkey vkey.txt
 check export.ndjson --vkey vkey.txt
+check short-export.ndjson --vkey vkey.txt
 verify --chain
 restore backup --list
 verify --backup backup
@@ -224,10 +226,24 @@ def write_accounts(site):
     site.server.cli("saved-report", "save", "shop", "accounts", "trend", "--request", json.dumps(ACCOUNTS), check=0)
 
 
+def write_daily_ids(site):
+    """Lena claims her browser's daily ID. Two users sign in with the other one, which detaches it."""
+    for browser, users in {"Home/1": ["lena"], "Office/1": ["milo", "nora"]}.items():
+        site.send_from_script(browser, 0)
+        for minute, user in enumerate(users, 1):
+            site.sign_in(browser, minute, user)
+
+
+def write_exports(server, directory):
+    """The short export ends before the erasure of its payload, so it carries that erasure and a consistency proof."""
+    for name, options in {"export.ndjson": [], "short-export.ndjson": ["--size", "2"]}.items():
+        (directory / name).write_text(server.cli("replay", "--proof", *options, check=0).stdout)
+
+
 def write_limited_key(server):
     succeed(server, "POST", "/v1/events", batch("invoice", event(1), source="invoices"))
-    created = server.cli("key", "create", "--instance", "--name", "billing", "--scopes", "history:read,history:write",
-                         "--sources", "invoices,payments", "--json", check=0)
+    created = server.cli("key", "create", "--instance", "--name", "billing", "--sources", "invoices,payments",
+                         "--scopes", "history:read,history:write,history:erase", "--json", check=0)
     return json.loads(created.stdout)["token"]
 
 
@@ -300,10 +316,12 @@ def write_data(directory, proxy, minio):
         stored["proven"] = write_history(server, directory)
         stored["limited_key"] = write_limited_key(server)
         write_indexed_history(server)
-        (directory / "export.ndjson").write_text(server.cli("replay", "--proof", check=0).stdout)
+        write_exports(server, directory)
         stored["anonymous_file"] = write_upload_without_key(site)
         write_reports(site)
         write_accounts(site)
+        write_daily_ids(site)
+        site.import_order(1)
         write_visits(site, stored)
         write_finished_work(server, stored)
         server.settle("shop")
@@ -313,6 +331,7 @@ def write_data(directory, proxy, minio):
     # After a restart, every process has seen the pause.
     with running(directory, flags=proxy.flags, env=EAGER) as server:
         site = Site(server, stored).open()
+        site.import_order(2)
         write_pending_work(site, stored)
         stored["limited_webhook"] = write_limited_webhook(site)
         stored["deleted_file"] = write_deleted_file(server)
@@ -335,7 +354,7 @@ def pack(release, directory):
     content = subprocess.check_output(
         ["tar", "-c", "--sort=name", "--exclude=*.sock", "--owner=0", "--group=0", "--numeric-owner",
          "data", "backup", "destination", "bucket", "pipeline.key", "backup.key", "vkey.txt", "checkpoint.txt",
-         "proof.json", "export.ndjson"], cwd=directory)
+         "proof.json", "export.ndjson", "short-export.ndjson"], cwd=directory)
     assert_portable(content, directory)
     (support.FIXTURES / f"{release}.tar.xz").write_bytes(lzma.compress(content))
 
