@@ -26,7 +26,7 @@ pytestmark = pytest.mark.costly
 @pytest.fixture(scope="module", params=engines(slow))
 def server(request):
     with serving(request.param, "--query-table", "on", env=EAGER) as running:
-        running.sites = [Site(running) for _ in range(20)]  # an external server's readers are installed once
+        running.sites = [Site(running) for _ in range(30)]  # an external server's readers are installed once
         running.allow_queries()
         yield running
 
