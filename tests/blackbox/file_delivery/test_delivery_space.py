@@ -232,8 +232,9 @@ def test_the_status_names_a_remainder_that_blocks_uploads_and_its_remedy_works(s
     other = site.project("--retention", "30d", local=False)
     site.cli("sinks", "resume")
     site.wait_delivered(site.upload(other, 3))  # the space that it will free keeps the remainder waiting
-    site.leave(20)
+    # The disk fills only afterwards: a file that arrives during a count of the backlog counts twice until the next one.
     ids = [site.upload(crew, 3) for _ in range(3)]
+    site.leave(11)
     assert remainders_after_refusal(site, other, 30, {crew: 3}) == {crew: 3} and not listed()  # too large in any case
     assert remainders_after_refusal(site, other, 4, {crew: 3}) == {crew: 3}
     problem, = listed()
