@@ -371,8 +371,15 @@ static const char *told_file[TELLS];
 
 static uint64_t slow_clock(void)
 {
-    clock_ns += UINT64_C(30000000); /* a piece takes so long */
     return clock_ns;
+}
+
+/* The copy asks this once for each piece, however often it reads the clock. */
+static bool pass_time(void *ctx)
+{
+    (void)ctx;
+    clock_ns += UINT64_C(30000000); /* a piece takes so long */
+    return false;
 }
 
 static void on_progress(void *ctx, uint64_t bytes, const char *file)
@@ -404,6 +411,7 @@ static void test_progress(void **state)
     hex_encode(large_md5, digest, MD5_LEN);
     files[0].size = size;
     told.progress = on_progress;
+    told.stopping = pass_time;
     table.clock_mono_ns = slow_clock;
     tells = 0;
     os_install(&table);
