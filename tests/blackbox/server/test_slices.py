@@ -30,7 +30,7 @@ def fill(project, rows):
     """Events, each with a person as PostHog exports it, and invalid events."""
     lines = [json.dumps({**event(f"u{n}", set={"n": n}), "timestamp": "2024-01-01T00:00:00Z",
                          "person_id": str(uuid.uuid4())}) + "\n" for n in range(rows)]
-    project.server.cli("import", "--project", project.name, "-", input="".join(lines), check=0)
+    project.server.cli("import", "--project", project.name, "-", "--yes", input="".join(lines), check=0)
     for _ in range(rows // ROWS):
         assert project.request("POST", "/batch", {"api_key": project.token, "batch": [{}] * 300}).json["rejected"]
 
