@@ -6,35 +6,26 @@
 -- name: events
 (SELECT * FROM events WHERE (received_at, uuid) IN (
   SELECT received_at, uuid FROM events
-  WHERE {{of the person}} AND (NOT startsWith(distinct_id, 'cookieless_') OR distinct_id = {{user}}
-    OR event_id IN ({{events of signed-in visits}}))))
+  WHERE distinct_id IN ({{IDs of the person}}) AND timestamp BETWEEN addDays({{since}}, -1) AND addDays({{until}}, 1)))
 
--- name: of the person
-distinct_id IN ({{IDs of the person}}) AND timestamp BETWEEN addDays({{since}}, -1) AND addDays({{until}}, 1)
-
--- A daily ID's other visits may be those of someone else at the same address. timeline.js has the same rule.
--- name: events of signed-in visits
-SELECT arrayJoin(visit.2) FROM (
-  SELECT arraySort(groupArray((timestamp, event_id, NOT startsWith(distinct_id, 'cookieless_')))) AS steps FROM events
-  WHERE {{of the person}} AND startsWith(anonymous_id, 'cookieless_')
-  GROUP BY anonymous_id)
-ARRAY JOIN arraySplit((step, before) -> step.1 > addMinutes(before, 30), steps, arrayShiftRight(steps.1, 1)) AS visit
-WHERE has(visit.3, 1)
-
+-- A daily ID's events may be those of someone else at the same address. timeline.js has the same rule.
 -- name: IDs of the person
 SELECT {{user}} UNION ALL SELECT distinct_id FROM person_distinct_ids
 WHERE person_id IN (SELECT person_id FROM person_distinct_ids WHERE distinct_id = {{user}})
+  AND NOT {{is a daily ID}} AND NOT startsWith({{user}}, {{daily prefix}})
 
 -- name: since
 parseDateTime64BestEffort({{from}}, 6, 'UTC')
 -- name: until
 parseDateTime64BestEffort({{to}}, 6, 'UTC')
 
+-- A session that begins within the site is not direct: its first view may have had a daily ID.
 -- name: sessions of the person
 WITH t -> concat(replaceOne(toString(t), ' ', 'T'), 'Z') AS rfc3339
 SELECT session_id, rfc3339(started_at) AS first_time, rfc3339(ended_at) AS last_time, event_count,
-  referring_domain, utm_source, utm_medium, utm_campaign, browser, os
-FROM ({{sessions}})
+  if(s.referring_domain = '$direct' AND referrer != '$direct', '', s.referring_domain) AS referring_domain,
+  utm_source, utm_medium, utm_campaign, browser, os
+FROM ({{sessions}}) AS s
 WHERE ended_at >= {{since}} AND started_at <= {{until}}
 ORDER BY started_at DESC, session_id
 LIMIT {{limit}}

@@ -229,13 +229,15 @@ ARRAY JOIN items AS name
 GROUP BY viewed, name
 
 -- Rules out most sessions before they are built. Those with a matching view stay. If that person may have a session
--- without a view, all their sessions stay, to decide which visit its events belong to.
+-- without a view, all their sessions stay, to decide which visit its events belong to. The key of a `timed` part can be
+-- that of everybody with the same browser.
 -- name: of a person who may pass
-session_key IN (
+if(timed, stream, session_key) IN (
   SELECT arrayJoin(if(arrayUniq(all_keys) = arrayUniq(visit_keys), passing_keys, all_keys))
   FROM (
-    SELECT groupArray(session_key) AS all_keys, groupArrayIf(session_key, viewed AND NOT timed) AS visit_keys,
-      groupArrayIf(session_key, viewed AND {{view passes}}) AS passing_keys
+    SELECT groupArray(if(timed, stream, session_key) AS own_key) AS all_keys,
+      groupArrayIf(own_key, viewed AND NOT timed) AS visit_keys,
+      groupArrayIf(own_key, viewed AND {{view passes}}) AS passing_keys
     FROM tracked
     WHERE device_type != '$crawler'
     GROUP BY person

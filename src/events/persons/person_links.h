@@ -6,7 +6,7 @@
  * outcome is therefore the same in any order: forced merges form the clusters, and each cluster in
  * which no id signs in belongs to its earliest claim.
  *
- * A daily ID is claimed like a device, but a second claimant detaches it, without a refusal.
+ * A daily ID is claimed like a device, so its first claim stays.
  *
  * The functions run inside a store job. A refused link sets `refusal`, and is not an error. */
 #ifndef EVENTS_PERSON_LINKS_H

@@ -18,6 +18,6 @@ void derived_put_line(struct buf *out, const char *sql, bool embedded);
 void derived_put_columns(struct buf *out, struct slice sql, struct slice more);
 
 /* Text that only the current definition of the view `sessions` contains. */
-#define SESSIONS_VIEW_MARK "cutToFirstSignificantSubdomain"
+#define SESSIONS_VIEW_MARK "argMin(multiIf"
 
 #endif

@@ -68,6 +68,10 @@ def site(shared):
     return new_site(shared)
 
 
+def came_from(host):
+    return {"$referrer": host if host == "$direct" else f"https://{host}/", "$referring_domain": host}
+
+
 def two_users_and_a_household(site):
     site.visit(HOME, 1)  # someone else in Ann's home
     site.visit(HOME, 100)
@@ -83,29 +87,97 @@ def two_users_and_a_household(site):
     site.visit(OFFICE, 50, "bob")  # only Cat's events lie in this pause of Bob's
     site.sign_in(OFFICE, 51, "bob")
     site.visit(TRAIN, 60)
-    return [[1, 100, 102, 125, 200], [10], [12, 50], [31], [60]]
+    return [[1, 100, 102, 125, 200], [10, 12, 50], [31], [60]]
 
 
 @pytest.mark.costly
-def test_a_sign_in_claims_the_day_and_a_second_user_detaches_it(site):
+def test_the_first_sign_in_claims_the_day(site):
     expected = two_users_and_a_household(site)
     assert (site.views_by_person(), site.refusals()) == (expected, [])
-    assert [len(site.find(user)["distinct_ids"]) for user in ("ann", "bob", "cat")] == [2, 1, 1]
+    assert [len(site.find(user)["distinct_ids"]) for user in ("ann", "bob", "cat")] == [2, 2, 1]
     sessions = site.query("SELECT pageview_count AS n FROM sessions ORDER BY started_at")
-    assert [int(row["n"]) for row in sessions] == [1, 1, 1, 1, 1, 1, 3, 1]
+    assert [int(row["n"]) for row in sessions] == [1, 2, 1, 1, 1, 3, 1]
     totals = site.report("traffic", "--days", "2")["current"]
-    assert (totals["visitors"], totals["views"], totals["sessions"]) == (5, 10, len(sessions))
+    assert (totals["visitors"], totals["views"], totals["sessions"]) == (4, 10, len(sessions))
     listed = site.request("POST", "persons/list", {}).json["persons"]
     assert sorted(person["distinct_ids"][0][:4] for person in listed) == ["ann", "bob", "cat", "cook"]
 
 
 @pytest.mark.costly
-def test_a_persons_sessions_are_those_with_a_sign_in(site):
-    two_users_and_a_household(site)
+def test_a_persons_sessions_have_only_their_own_events(site):
+    def sessions(user):
+        period = f"from={rfc3339(site.start)}&to={rfc3339(site.start + 5 * 3600)}"
+        found = site.call("get-person-sessions", f"persons/sessions?distinct_id={user}&{period}", 200)["sessions"]
+        return [(session["event_count"], session["referring_domain"]) for session in found]
+
+    site.visit(HOME, 1, **came_from("www.google.com"))
+    site.sign_in(HOME, 2, "ann")
+    site.visit(HOME, 3, "ann", **came_from("shop.example"))
+    site.visit(HOME, 100, "ann", **came_from("www.bing.com"))
+    site.visit(HOME, 200, "ann", **came_from("$direct"))
     site.settle()
-    period = f"from={rfc3339(site.start)}&to={rfc3339(site.start + 5 * 3600)}"
-    sessions = site.call("get-person-sessions", f"persons/sessions?distinct_id=ann&{period}", 200)["sessions"]
-    assert [session["event_count"] for session in sessions] == [4]
+    assert sessions("ann") == [(1, "$direct"), (1, "www.bing.com"), (2, "")]
+    assert sessions(site.find("ann")["distinct_ids"][1]) == [(1, "www.google.com")]
+
+
+@pytest.mark.costly
+def test_a_visit_continues_on_another_network_but_not_in_another_browser(site):
+    chrome, safari = {"$browser": "Chrome", "$os": "Linux"}, {"$browser": "Mobile Safari", "$os": "iOS"}
+    site.visit(HOME, 1, **chrome, **came_from("www.google.com"))
+    site.sign_in(HOME, 2, "ann", **chrome)
+    site.visit(OFFICE, 3, **chrome, **came_from("www.bing.com"))  # a stranger with the same browser
+    site.visit(OFFICE, 4, **chrome)
+    site.visit(TRAIN, 5, "ann", **chrome, **came_from("checkout.stripe.com"))
+    site.visit(TRAIN, 6, "ann", "purchase", **chrome)
+    site.visit(TRAIN, 7, "ann", **safari, **came_from("$direct"))
+    site.visit(TRAIN, 40, "ann", **chrome, **came_from("$direct"))
+    expected = [(2, "www.google.com"), (2, "www.bing.com"), (1, "$direct"), (1, "$direct")]
+    for condition, count in ("1", 4), (f"started_at < toDateTime({site.start + 120})", 1):
+        rows = site.query(f"SELECT pageview_count AS n, referring_domain FROM sessions WHERE {condition} "
+                          "ORDER BY started_at")
+        assert [(int(row["n"]), row["referring_domain"]) for row in rows] == expected[:count]
+
+    def ask(kind, **request):
+        return site.call(f"get-{kind}", kind, 200, {"days": 2, **request})
+
+    assert [ask("traffic")["current"][name] for name in ("visitors", "sessions")] == [2, 4]
+    (source,) = ask("trend", event="purchase", breakdown="$session_referrer")["totals"]
+    assert source["value"] == "Google"
+    for page, following in ("/1", "/5"), ("/3", "/4"):
+        report = ask("traffic", filters={"page": page}, lists=["next_pages"])
+        assert (report["current"]["sessions"], [row["value"] for row in report["next_pages"]]) == (1, [following])
+
+
+@pytest.mark.costly
+def test_a_list_names_a_user_only_for_their_own_event(site):
+    def listed(kind, **request):
+        persons = site.call(f"get-{kind}", kind, 200, {"days": 2, "list_persons": True, **request})["persons"]
+        return [(person["distinct_id"], person["email"], person["person_id"]) for person in persons]
+
+    site.visit(OFFICE, 1)
+    site.sign_in(OFFICE, 2, "ann", **{"$set": {"email": "ann@example.com"}})
+    site.visit(OFFICE, 3, "ann", "signup")
+    site.visit(OFFICE, 4, name="apply")  # a colleague
+    site.visit(HOME, 130)
+    site.sign_in(HOME, 131, "ann")
+    site.visit(HOME, 132, "ann", "export")
+    site.settle()
+    person = site.find("ann")
+    ann = [("ann", "ann@example.com", person["person_id"])]
+    office, home = ([(day, "", site.person_id(day))] for day in person["distinct_ids"][1:])
+
+    assert [listed("trend", event=name) for name in ("signup", "apply", "$pageview")] == [ann, office, home]
+    assert listed("trend") == ann
+    for more in {}, {"breakdown": "$host", "value": "shop.example"}:
+        assert listed("funnel", steps=["$pageview", "signup"], **more) == ann
+        assert listed("funnel", steps=["signup", "apply"], **more) == office
+        assert listed("funnel", steps=["signup", "apply", "$pageview"], **more) == home
+        assert listed("funnel", steps=["signup", "apply", "export"], step=2, **more) == ann
+    assert listed("retention", event="signup", return_event="apply") == ann
+    assert listed("retention", event="apply", return_event="export") == office
+    for name, expected in ("export", ann), ("$pageview", home):
+        hours = (site.start + 60 * (132 if name == "export" else 130)) // 3600 - (site.start + 180) // 3600
+        assert listed("retention", event="signup", return_event=name, interval="hour", returned=hours) == expected
 
 
 @pytest.mark.costly
@@ -123,15 +195,15 @@ def test_a_rebuild_and_an_import_in_any_order_give_the_same_persons(site):
 
 
 @pytest.mark.costly
-def test_an_erasure_takes_the_claimed_days_and_leaves_a_detached_one(site):
+def test_an_erasure_takes_the_days_that_the_user_has_claimed(site):
     two_users_and_a_household(site)
     site.settle()
     rows = site.server.cli("query", site.name, "SELECT * FROM events", "--format", "ndjson", check=0).stdout
     site.cli("erase", "ann", "bob", "--no-physical", "--yes")
-    assert site.views_by_person() == [[10], [31], [60]]
+    assert site.views_by_person() == [[31], [60]]
     site.server.cli("import", "--project", site.name, "-", input=rows, check=0)
     site.cli("rebuild", "--yes")
-    assert site.views_by_person() == [[10], [31], [60]]
+    assert site.views_by_person() == [[31], [60]]
 
 
 @pytest.mark.costly
@@ -147,7 +219,7 @@ def test_consent_joins_the_day_with_the_cookie_and_later_with_the_user(site):
         assert [int(row["n"]) for row in site.query("SELECT pageview_count AS n FROM sessions")] == [2, 2]
         site.cli("rebuild", "--yes")
     site.sign_in(HOME, 110, "bob")
-    assert site.views_by_person() == [[1], [3, 100, 102]]
+    assert (site.views_by_person(), site.refusals()) == ([[1, 3, 100, 102]], [])
 
 
 @pytest.mark.costly
@@ -195,11 +267,11 @@ def test_reports_that_need_lasting_ids_say_whom_they_leave_out(site):
     site.visit(TRAIN, 60)
     assert retention() == (0, left_out(1))
     two_users_and_a_household(site)
-    assert retention() == retention(breakdown="$browser") == (3, left_out(2))  # one of them is detached
+    assert retention() == retention(breakdown="$browser") == (3, left_out(1))
     once_a_day = "visitors without a stored ID count once a day"
-    assert funnel() == (5, once_a_day)
+    assert funnel() == (4, once_a_day)
     unknown = "their views before the day of a sign-in are not known"
-    assert funnel(breakdown="$first_channel") == (5, f"{once_a_day}; {unknown}")
+    assert funnel(breakdown="$first_channel") == (4, f"{once_a_day}; {unknown}")
     site.sign_in(TRAIN, 61, "dan")
     site.settle()
-    assert (retention(), funnel()) == ((4, left_out(1)), (5, None))
+    assert (retention(), funnel()) == ((4, None), (4, None))

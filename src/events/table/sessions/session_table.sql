@@ -3,7 +3,7 @@
 -- A state row holds this in first_id. Raise it when the definition of a part changes, to rebuild the table.
 -- EVENT_PARTS_VIEW has the same number.
 -- name: edition
-5
+6
 
 -- name: own state
 FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 1
