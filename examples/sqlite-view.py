@@ -34,9 +34,16 @@ def apply(db: sqlite3.Connection, event: Event) -> None:
         db.executemany("UPDATE records SET payload = 'null' WHERE event_id = ?", zip(event["payload"]["event_ids"]))
 
 
+def empty_the_log(db: sqlite3.Connection) -> None:
+    """The write-ahead log holds earlier versions of rows, and so erased text. Each attempt waits for readers."""
+    while db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0]:
+        print("waiting for a reader of the database to finish, to remove erased text", file=sys.stderr)
+
+
 def main(database: str, url: str = "unix:data/tallyman.sock") -> None:
     db = sqlite3.connect(database)
-    db.executescript("PRAGMA journal_mode = WAL;" + SCHEMA)
+    db.executescript("PRAGMA journal_mode = WAL; PRAGMA secure_delete = ON;" + SCHEMA)
+    empty_the_log(db)  # an earlier run may have been killed after an erasure
     after, = db.execute("SELECT after FROM cursor").fetchone()
     client = Client(url, token=os.environ.get("TALLYMAN_TOKEN"))
     for page in client.follow(kind=["upserted", "deleted", "payloads_erased"], after=after).pages():
@@ -44,6 +51,8 @@ def main(database: str, url: str = "unix:data/tallyman.sock") -> None:
             for event in page.events:
                 apply(db, event)
             db.execute("UPDATE cursor SET after = ?", (page.cursor,))
+        if any(event["source"] == "system" for event in page.events):
+            empty_the_log(db)
 
 
 if __name__ == "__main__":

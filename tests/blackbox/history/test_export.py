@@ -300,9 +300,12 @@ def test_the_manuals_recipe_expires_only_old_payloads(auditor, workdir):
     server.cli("retire", "before", "--yes", check=0)
     marker = event(stream="groundhog.source_lineage", key="before", kind="source_succeeded",
                    payload={"v": 1, "predecessor_source": "before", "predecessor_final_frontier": frontier})
-    kept = [marker, event(1), event(payload=1234, **old), event(payload=None, **old)]
-    expired = [event(payload="€", **old), *(event(n, **old) for n in range(1100))]
-    assert server.append(batch("b", *kept, *expired, source="crm")).status == 200
+    log = {"kind": "noted", **old}
+    kept = [marker, event(1, kind="noted"), event(payload=1234, **log), event(payload=None, **log)]
+    expired = [event(payload="€", **log), *(event(n, **log) for n in range(1100)), event(key="live\tone", **old),
+               event(key="gone", **old), event(key="gone", kind="deleted", **old)]
+    current = [event(7, key="live\tone", **old), event(8, "other", key="gone", **old)]
+    assert server.append(batch("b", *kept, *expired, *current, source="crm")).status == 200
     section = (ROOT / "docs/guides/erasure.md").read_text().split("## Expire payloads by age")[1]
     recipe = re.search(r"```sh\n(.*?)```", section, re.S)[1]
 
@@ -316,7 +319,7 @@ def test_the_manuals_recipe_expires_only_old_payloads(auditor, workdir):
     (workdir / "crm.key").write_text(json.loads(key.stdout)["token"])
     after = run(re.sub("tallyman (replay|erase)", rf"\g<0> --url {server.url} --token-file crm.key", recipe))
     payloads = [e["payload"] for e in after if e["source"] in ("before", "crm")]
-    assert payloads == [{"n": 0}, *(e["payload"] for e in kept), *[None] * len(expired)]
+    assert payloads == [{"n": 0}, *(e["payload"] for e in kept), *[None] * len(expired), {"n": 7}, {"n": 8}]
     assert run(recipe) == after
     assert f" {len(expired)} absent" in auditor.check(export(auditor))
     after = run(recipe.replace("--occurred-until", "--until").replace("2 years ago", "2 days"))

@@ -24,10 +24,13 @@ def test_the_view_survives_kills(server, workdir, monkeypatch):
             created = db.execute("SELECT 1 FROM sqlite_master WHERE name = 'cursor'").fetchall()
             return db.execute(sql).fetchall() if created else []
 
-    def run_past(event_id):
+    def holds_the_address():
+        return any(b"kim@example.com" in path.read_bytes() for path in workdir.glob("view.sqlite*"))
+
+    def run_past(event_id, is_done=lambda: True):
         with subprocess.Popen(command) as process:
             try:
-                wait_for(lambda: query(f"SELECT 1 FROM cursor WHERE after >= '{event_id}'"))
+                wait_for(lambda: query(f"SELECT 1 FROM cursor WHERE after >= '{event_id}'") and is_done())
             finally:
                 process.kill()
 
@@ -43,10 +46,12 @@ def test_the_view_survives_kills(server, workdir, monkeypatch):
                 expected[key] = e["payload"], expected.get(key, (None, 0))[1] + 1
         receipt = server.append(batch(f"b{turn}", *events)).json
         run_past(receipt["first_event_id"])  # it is killed while it applies the rest
-    run_past(server.append(batch("personal", event(key="erased"))).json["last_event_id"])
+    run_past(server.append(batch("personal", event(key="erased", payload="kim@example.com"))).json["last_event_id"])
+    assert holds_the_address()
     server.cli("erase", "--source", batch("b")["source"], "--record-key", "erased", "--yes", check=0)
     expected["s", "erased"] = None, 1
-    run_past(server.append(batch("last", {**event(), "kind": "payloads_erased"})).json["last_event_id"])
+    last = server.append(batch("last", {**event(), "kind": "payloads_erased"})).json["last_event_id"]
+    run_past(last, lambda: not holds_the_address())
     assert {(stream, key): (json.loads(payload), changes) for stream, key, payload, changes in
             query("SELECT stream, record_key, payload, changes FROM records")} == expected
 
