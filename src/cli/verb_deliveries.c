@@ -34,10 +34,14 @@ static void print_what(struct slice item)
     }
 }
 
-static void end_line(struct slice item)
+/* `dated` is the item or member whose time of acceptance is printed, or is empty. */
+static void end_line(struct slice item, struct slice dated)
 {
     if (json_member(item, SLICE("next_attempt_at"), &(struct slice){0})) {
         api_print(item, "  next at {next_attempt_at}");
+    }
+    if (dated.len > 0 && api_text(dated, "accepted_at").len > 0) {
+        api_print(dated, "  accepted at {accepted_at}");
     }
     output_put(SLICE("\n"));
 }
@@ -56,22 +60,21 @@ static bool print_found_members(struct slice item)
             api_print_member(member, "object_id");
             api_print(item, "  {project}  {state}  ");
             api_print(member, "{size} bytes  {filename}");
-            end_line(item);
+            end_line(item, member);
         }
     }
     return found;
 }
 
-void deliveries_print_row(void *ctx, struct slice item)
+static void print_row(struct slice item, bool with_acceptance)
 {
     static const char *const reasons[] = {"error", "way_out", "purge_error"};
     struct slice value;
 
-    (void)ctx;
     if (!print_found_members(item)) {
         api_print(item, "{object_id}  {project}  {state}  {size_bytes} bytes  ");
         print_what(item);
-        end_line(item);
+        end_line(item, with_acceptance ? item : (struct slice){});
     }
     for (size_t i = 0; i < sizeof reasons / sizeof *reasons; i++) {
         if (json_member(item, slice_cstr(reasons[i]), &value)) {
@@ -82,8 +85,18 @@ void deliveries_print_row(void *ctx, struct slice item)
     }
 }
 
-const struct command_style deliveries_styles[] = {
-    {"list-deliveries", .print_row = deliveries_print_row}, {0}};
+void deliveries_print_row(void *, struct slice item)
+{
+    print_row(item, false);
+}
+
+static void print_dated_row(void *, struct slice item)
+{
+    print_row(item, true);
+}
+
+const struct command_style deliveries_styles[] = {{"list-deliveries", .print_row = print_dated_row},
+                                                  {0}};
 
 /* ---- packages ---- */
 

@@ -149,7 +149,8 @@ static const struct field delivery[] = {
     FIELD(TIME, "purged_at", "When the local copy was removed", .optional = true),
     FIELD(TEXT, "purge_error", "Why removing it failed", .optional = true),
     FIELD(OBJECT, "package",
-          "Packager, build state and members; those that `name` finds have a filename"),
+          "Packager, build state and members; those that `name` finds have a filename and "
+          "accepted_at"),
     {0}};
 
 static const struct field input[] = {

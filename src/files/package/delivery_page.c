@@ -24,7 +24,7 @@
 #include "files/package/delivery_listing.h"
 #include "files/package/delivery_plan.h"
 #include "os/os.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 #define PAGE_NS     500000000u
 #define PAGE_SCAN   20000u
@@ -48,10 +48,11 @@
     "SELECT " VIEW_COLUMNS ", d.verified_no FROM deliveries d"                                     \
     " INDEXED BY deliveries_verified CROSS JOIN packages p ON p.package_id = d.package_id" MEMBERS \
     " WHERE d.verified_no > ?1 ORDER BY d.verified_no"
-#define MEMBERS_SQL                                                                  \
-    "SELECT object_id, offset_bytes, size_bytes, iif(?2,"                            \
-    " (SELECT filename FROM artifacts a WHERE a.object_id = m.object_id), '') FROM " \
-    "package_members m"                                                              \
+#define MEMBERS_SQL                                                                     \
+    "SELECT object_id, offset_bytes, size_bytes, iif(?2,"                               \
+    " (SELECT filename FROM artifacts a WHERE a.object_id = m.object_id), ''), iif(?2," \
+    " (SELECT accepted_at FROM artifacts a WHERE a.object_id = m.object_id), 0) FROM "  \
+    "package_members m"                                                                 \
     " WHERE package_id = ?1 ORDER BY ordinal"
 
 struct reading {
@@ -170,6 +171,7 @@ static int list_members(struct reading *rd, bool *matches, struct err *e)
         if (found) {
             buf_put_cstr(b, ",\"filename\":");
             json_put_string(b, db_column(st, 3));
+            jw_time(b, "accepted_at", sqlite3_column_int64(st, 4) * 1000);
         }
         buf_printf(b, ",\"offset\":%lld,\"size\":%lld}", (long long)sqlite3_column_int64(st, 1),
                    (long long)sqlite3_column_int64(st, 2));

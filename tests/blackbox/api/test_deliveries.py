@@ -51,7 +51,9 @@ def test_lists_and_the_feed(world):
     assert {row["object_id"] for row in named} == {f.id for f in files if files[1].name[1:] in f.name}
     assert lines(world, "deliveries", "--json", "--name", "%") == []
     text = world.server.cli("deliveries", "--project", "files", check=0).stdout
-    assert all(f"{f.id}  files  verified  {f.size} bytes  {f.name}\n" in text for f in files), text
+    times = {row["object_id"]: row["accepted_at"] for row in rows}
+    assert all(f"{f.id}  files  verified  {f.size} bytes  {f.name}  accepted at {times[f.id]}\n" in text
+               for f in files), text
     both = lines(world, "packages")
     assert [row["type"] for row in both] == ["package"] * 3 + ["delivery"] * 3
     assert {row["package"]["package_id"] for row in both[:3]} == {f.package for f in files}

@@ -98,7 +98,7 @@ def check_page(text, make_server, directory, seconds=HANG_SECONDS):
 PAGES = [ROOT / "README.md", ROOT / "docs/start.md", *sorted(ROOT.glob("docs/guides/*.md")),
          *sorted(ROOT.glob("docs/operations/*.md"))]
 WITHOUT_EVENTS = {"console", "erasure", "file-delivery", "history", "internet-archive", "ledger", "projects-and-keys",
-                  "proofs", "s3-delivery", "signed-heads", "uploads", "witness"}
+                  "proofs", "restore-a-folder", "s3-delivery", "signed-heads", "uploads", "witness"}
 ESSENTIAL = {"README", "analyses", "capture", "file-delivery", "history", "start", "uploads"}
 
 

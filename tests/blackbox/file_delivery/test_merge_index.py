@@ -4,6 +4,7 @@ import json
 import os
 import struct
 import subprocess
+import time
 
 import pytest
 from artifact_world import ENV, PROJECT, Artifacts
@@ -99,11 +100,13 @@ def test_holes_18_19_20_chosen_shown_and_back_without_the_database(world):
     assert {r["package_id"]: [m["object_id"] for m in r["package"]["members"]] for r in rows} == before
     assert all(r["package"]["packager"] == "mergewarc" and r["package"]["member_count"] == 3 for r in rows)
     listed = world.server.cli("deliveries", check=0).stdout
-    assert listed.count("  verified  900 bytes  3 files in one\n") == 2, listed
+    assert listed.count("  verified  900 bytes  3 files in one  accepted at ") == 2, listed
     for file in sent:
         found = world.server.cli("deliveries", "--name", file.name.upper(), "--json", check=0).stdout.splitlines()
         named = {other.id for other in sent if file.name in other.name}
         assert {json.loads(row)["package_id"] for row in found} == {id for id in before if named & set(before[id])}
+        second = time.strftime("%FT%T", time.gmtime(when[file.id][0]))
+        assert f"{file.name}  accepted at {second}" in world.server.cli("deliveries", "--name", file.name).stdout
     shown = [json.loads(line) for line in world.server.cli("packages", check=0).stdout.splitlines()]
     assert [len(row["package"]["members"]) for row in shown if row["type"] == "package"] == [3, 3]
     manifests = [p for p in world.place.rglob("*.manifest.jsonl")]
