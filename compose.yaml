@@ -65,6 +65,8 @@ services:
             lb_try_duration 60s
             # A client must not name its own address.
             header_up -Forwarded
+            # A CDN's list of addresses tells visitors apart, but decides no limit.
+            header_up X-Original-Forwarded-For {header.X-Forwarded-For}
             transport http {
               # Reuse connections, and close idle ones before a stopping Tallyman does.
               keepalive 400ms

@@ -171,6 +171,8 @@ int setup_plan_caddy(struct setup_section *section, const struct setup_site *sit
                "\t\tlb_try_duration 60s\n"
                "\t\t# A client must not name its own address.\n"
                "\t\theader_up -Forwarded\n"
+               "\t\t# A CDN's list of addresses tells visitors apart, but decides no limit.\n"
+               "\t\theader_up X-Original-Forwarded-For {header.X-Forwarded-For}\n"
                "\t\ttransport http {\n"
                "\t\t\t# Reuse connections, and close idle ones before a stopping Tallyman does.\n",
                site->upstream);
@@ -245,6 +247,8 @@ int setup_plan_nginx(struct setup_section *section, const struct setup_site *sit
         "        proxy_set_header X-Forwarded-Host $http_host;\n"
         "        proxy_set_header X-Forwarded-For $remote_addr;\n"
         "        proxy_set_header Forwarded \"\";  # a client must not name its own address\n"
+        "        # A CDN's list of addresses tells visitors apart, but decides no limit.\n"
+        "        proxy_set_header X-Original-Forwarded-For $http_x_forwarded_for;\n"
         "        client_max_body_size 0;         # Tallyman enforces its own limits\n"
         "        client_body_buffer_size 4m;     # what HTTP/2 can upload per round trip\n"
         "        proxy_request_buffering off;    # an interrupted upload keeps its progress\n"

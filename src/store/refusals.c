@@ -59,6 +59,13 @@ static const struct {
           "`trusted_proxies`. Earlier visitors cannot be separated.",
           false},
          24 * 60},
+    [REFUSAL_ONE_ADDRESS] =
+        {{"project_not_cookieless", "All visitors seem to come from one IP address",
+          "If a proxy, a CDN or rootless Docker hides their addresses, visitors with the same "
+          "browser count as one. Run `tallyman setup` again, or see \"Visitors' addresses\" in "
+          "docs/operations/reverse-proxy.md. If they all work in one office, nothing needs fixing.",
+          false},
+         24 * 60},
 };
 
 int refusals_report(struct store *s, enum refusal_kind kind, int64_t project, const struct err *why)

@@ -22,7 +22,8 @@ enum refusal_kind {
     REFUSAL_REJECTED_LIST,
     REFUSAL_ENDPOINT,
     REFUSAL_ANONYMOUS_UPLOAD,
-    REFUSAL_COOKIELESS /* the events are stored, but get no visitor ID */
+    REFUSAL_COOKIELESS, /* the events are stored, but get no visitor ID */
+    REFUSAL_ONE_ADDRESS /* they are stored, but their visitors probably share IDs */
 };
 
 /* The problem's detail is why->text. Returns why->code. */

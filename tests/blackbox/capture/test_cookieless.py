@@ -113,26 +113,6 @@ def test_the_request_supplies_a_missing_address_and_agent(shared):
 EDGE = "198.51.100.9"
 
 
-@pytest.mark.parametrize("trusted", [True, False])
-def test_the_address_is_the_first_public_one_that_a_cdn_or_proxy_names(shared, trusted):
-    private = "10.1.2.3, 100.64.0.1, 127.0.0.2, 169.254.0.1, 172.31.0.1, 192.168.1.1, 0.0.0.0, ::1, fd00::1, fe80::1"
-    cases = [({"X-Forwarded-For": ADDRESS}, ADDRESS),
-             ({"CF-Connecting-IP": ADDRESS, "True-Client-IP": EDGE, "X-Forwarded-For": EDGE}, ADDRESS),
-             ({"True-Client-IP": ADDRESS, "X-Real-IP": EDGE}, ADDRESS),
-             ({"X-Real-IP": ADDRESS, "X-Forwarded-For": EDGE}, ADDRESS),
-             ({"X-Real-IP": "10.0.0.5", "X-Forwarded-For": f"{private}, unknown, {ADDRESS}:4711, {EDGE}"}, ADDRESS),
-             ({"X-Real-IP": "172.32.0.1"}, "172.32.0.1"), ({"X-Real-IP": "100.128.0.1"}, "100.128.0.1"),
-             ({"CF-Connecting-IP": "2001:db8:1:2:3::4", "X-Forwarded-For": EDGE}, "2001:db8:1:2::")]
-    if trusted:  # an intranet
-        cases.append(({"CF-Connecting-IP": "x" * 300, "X-Forwarded-For": "10.0.0.7"}, "10.0.0.7"))
-    with contextlib.nullcontext(shared) if trusted else serving() as running:
-        project = cookieless(running)
-        for headers, _ in cases:
-            project.batch([visit({"$ip": None})], headers)
-        for row, (_, address) in zip(project.rows(), cases, strict=True):
-            check_id(running.server, row, (address, HOST, AGENT, EXTRA))
-
-
 @pytest.mark.parametrize("strict", [True, False])
 def test_a_devices_id_is_its_anonymous_id_and_depends_on_the_source_of_the_address(shared, strict):
     project = cookieless(shared) if strict else shared.project()

@@ -14,8 +14,8 @@ EXAMPLE_UPSTREAM = re.search(r"^upstream .*?^}\n", (ROOT / "examples/nginx.conf"
 class Nginx:
     """`location` holds the directives of the server block. It names the example's upstream, or 127.0.0.1:8080."""
 
-    def __init__(self, server, location, upstream=None):
-        self.host, self.port = "127.0.0.1", free_port()
+    def __init__(self, server, location, upstream=None, port=None):
+        self.host, self.port = "127.0.0.1", port or free_port()
         self.folder = server.data.parent / f"nginx-{self.port}"
         self.folder.mkdir()
         site = f"{EXAMPLE_UPSTREAM}server {{\nlisten {self.host}:{self.port};\n{location}}}\n"
