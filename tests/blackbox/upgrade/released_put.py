@@ -1,7 +1,7 @@
 """Runs `put` on a release's sender-side state. Shared by record_put.py and the tests.
 
-That state names folders and the server's socket by their absolute paths. So each command runs in a mount namespace of its
-own, in which the fixture is /mnt. This needs root.
+That state names folders and the server's socket by their absolute paths. So each command runs in a mount namespace
+of its own, in which the fixture is /mnt. This needs root.
 """
 import os
 import subprocess
