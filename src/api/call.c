@@ -31,7 +31,9 @@ int call_authorize(struct manage *m, const struct operation *op, struct caller *
         return err_set(e, ERR_NO_SPACE, "%s", local ? m->store_cause : NO_SPACE_MESSAGE);
     }
     auth_select_grant(m->store, caller, find_project(m, project), op->scopes);
-    if (op->access == ACCESS_PROJECT) {
+    bool needs_no_project = (op->flags & OPERATION_DURING_DELETION) != 0 && m->store != NULL &&
+                            caller_is_granted(caller, SCOPE_INSTANCE_ADMIN);
+    if (op->access == ACCESS_PROJECT && !needs_no_project) {
         return auth_check_project(caller, find_project(m, project), op->scopes, e);
     }
     return auth_check_scopes(caller, op->scopes, e);
@@ -295,7 +297,9 @@ void call_start(struct manage *m, const struct operation *op, const struct call_
         return;
     }
     if (op->access == ACCESS_PROJECT) {
-        call->project = find_project(m, project_of(op, request, project))->id;
+        const struct project *found = find_project(m, project_of(op, request, project));
+
+        call->project = found != NULL ? found->id : PROJECT_NONE;
     }
     jw_object(call->out, NULL);
     int r = call_read_inputs(call, &e);
