@@ -23,7 +23,8 @@ static const struct task tasks[] = {
      .operation = "get-trend", "points"},
     {"tallyman_funnel", "Measure a funnel",
      "Count the persons who send a series of events in order, optionally by a property. "
-     "Of the dropped, the open can still convert. "
+     "Whoever missed a step is open (can still convert), late, other (took the last step anyway or "
+     "started again) or dropped. "
      "list_persons names them.",
      .operation = "get-funnel", "steps"},
     {"tallyman_retention", "Measure retention",
