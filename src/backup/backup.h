@@ -177,6 +177,8 @@ uint64_t backup_database_bytes_max(const struct backup *b, const char *name);
 int backup_database_fits(const struct backup *b, const char *name, bool overwrites,
                          struct err *e) MUST_CHECK;
 int backup_artifacts(struct backup *b, struct err *e) MUST_CHECK;
+/* The name of a database or folder that backup_artifacts copies. nullptr follows the last. */
+const char *backup_artifact_store(size_t i, bool *is_database);
 int backup_engine(struct backup *b, struct err *e) MUST_CHECK;
 /* Of a data directory: a connection to its engine, and the lock on the engine's data, which lasts
  * until *fd is closed. */

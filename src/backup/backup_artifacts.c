@@ -389,91 +389,86 @@ static int see_chain(struct walk *w, const char *name)
     return r != 0 ? r : walk_folder(&files, folder, see_ledger_file);
 }
 
-/* Comes first, because a release depends on a verified delivery. */
-static int copy_ledger(struct backup *b, struct err *e)
-{
-    struct walk w = {.b = b, .e = e};
-    int r = backup_database(b, LEDGER_FILE, e);
-    r = r != 0 ? r : backup_directory(b, LEDGER_FOLDER, e);
-    return r == 0 ? walk_folder(&w, LEDGER_FOLDER, see_chain) : r == ERR_NOT_FOUND ? 0 : r;
-}
-
 /* ---- all ---- */
 
-static int make_folders(struct backup *b, bool *any, struct err *e)
+/* In the order of the copy. The ledger comes first, because a release depends on a verified
+ * delivery. */
+static const struct {
+    const char *name;
+    int (*see)(struct walk *w, const char *name); /* nullptr for a database */
+    bool needs_uploads;
+} stores[] = {{LEDGER_FILE, nullptr, false},
+              {LEDGER_FOLDER, see_chain, false},
+              {DELIVERY_FILE, nullptr, false},
+              {"packages", see_package, true},
+              {"receipts", see_receipt, true},
+              {"uploads", see_upload, true},
+              {DELETED_PROJECTS_FOLDER, see_package, true},
+              {GIVEN_UP_FOLDER, see_package, true},
+              {PROOF_FOLDER, see_proof, true}};
+
+const char *backup_artifact_store(size_t i, bool *is_database)
 {
-    static const char *const folders[] = {DELETED_PROJECTS_FOLDER, "packages", "proofs", "receipts",
-                                          "uploads"};
-    int r = 0;
-    *any = true;
-    for (size_t i = 0; i < sizeof folders / sizeof *folders && r == 0; i++) {
-        r = backup_directory(b, folders[i], e);
-        if (r == ERR_NOT_FOUND) {
-            *any = *any && i < 3; /* these are created on first use */
-            r = 0;
-        }
+    if (i >= sizeof stores / sizeof *stores) {
+        return nullptr;
+    }
+    *is_database = stores[i].see == nullptr;
+    return stores[i].name;
+}
+
+/* 1 if the tree has the folder now, 0 if the data directory lacks it, or an error. */
+static int make_folder(struct backup *b, const char *folder, struct err *e)
+{
+    int r = backup_exists(b->tree, folder, e);
+    if (r == 0) {
+        r = backup_directory(b, folder, e);
+        r = r == 0 ? 1 : r == ERR_NOT_FOUND ? 0 : r;
     }
     return r;
 }
 
-/* The first deletion may create their folder during the backup. */
-static int walk_markers(struct walk *w)
+/* Leaves w->copied unset if the data directory has never taken files, or has lost their folders. */
+static int open_uploads(struct walk *w)
 {
-    int r = backup_directory(w->b, GIVEN_UP_FOLDER, w->e);
-    if (r != 0) {
-        return r == ERR_NOT_FOUND ? 0 : r;
+    int receipts = make_folder(w->b, "receipts", w->e);
+    int uploads = receipts < 0 ? receipts : make_folder(w->b, "uploads", w->e);
+    if (uploads <= 0 || receipts == 0) {
+        return uploads < 0 ? uploads : 0;
     }
-    return walk_folder(w, GIVEN_UP_FOLDER, see_package);
+    const struct uploads_options folders = {.data = w->b->tree, .issuer = ""};
+    return uploads_open(&folders, &w->copied, w->e);
 }
 
-static int walk_all(struct walk *w)
+/* Most folders are created on first use, which may come during the backup. */
+static int copy_folder(struct walk *w, size_t i)
 {
-    int r = walk_folder(w, "packages", see_package);
-    if (r == 0) {
-        r = walk_folder(w, "receipts", see_receipt);
-    }
-    if (r == 0) {
-        r = walk_folder(w, "uploads", see_upload);
-    }
-    if (r == 0) {
-        r = walk_folder(w, DELETED_PROJECTS_FOLDER, see_package);
-    }
-    if (r == 0) {
-        r = walk_markers(w);
-    }
-    return r == 0 ? walk_folder(w, "proofs", see_proof) : r;
-}
-
-static int copy_files(struct backup *b, struct err *e)
-{
-    struct walk w = {.b = b, .e = e};
-    bool any;
-    int r = backup_database(b, DELIVERY_FILE, e);
-    if (r == ERR_CORRUPT) { /* it can be rebuilt */
-        backup_drop(b, DELIVERY_FILE);
-        leave_out(&w, "index", DELIVERY_FILE, e->text);
-        r = 0;
-    }
-    if (r == 0) {
-        r = make_folders(b, &any, e);
-    }
-    if (r != 0 || !any) {
+    int r = stores[i].needs_uploads && w->copied == nullptr ? open_uploads(w) : 0;
+    if (r != 0 || (stores[i].needs_uploads && w->copied == nullptr)) {
         return r;
     }
-    const struct uploads_options folders = {.data = b->tree, .issuer = ""};
-    r = uploads_open(&folders, &w.copied, e);
-    if (r == 0) {
-        r = walk_all(&w);
+    r = make_folder(w->b, stores[i].name, w->e);
+    return r == 1 ? walk_folder(w, stores[i].name, stores[i].see) : r;
+}
+
+static int copy_database(struct walk *w, const char *name)
+{
+    int r = backup_database(w->b, name, w->e);
+    if (r == ERR_CORRUPT && strcmp(name, DELIVERY_FILE) == 0) { /* it can be rebuilt */
+        backup_drop(w->b, name);
+        leave_out(w, "index", name, w->e->text);
+        r = 0;
     }
-    uploads_close(w.copied);
     return r;
 }
 
 int backup_artifacts(struct backup *b, struct err *e)
 {
+    struct walk w = {.b = b, .e = e};
     int lock, r = ledger_lock(b->data, LOCK_SH, &lock, e);
-    r = r != 0 ? r : copy_ledger(b, e);
-    r = r != 0 ? r : copy_files(b, e);
+    for (size_t i = 0; r == 0 && i < sizeof stores / sizeof *stores; i++) {
+        r = stores[i].see != nullptr ? copy_folder(&w, i) : copy_database(&w, stores[i].name);
+    }
+    uploads_close(w.copied);
     ledger_unlock(lock);
     return r;
 }

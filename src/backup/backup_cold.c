@@ -54,7 +54,7 @@ int backup_cold_snapshot(struct backup *b, struct net *engine, struct cold_snaps
         return err_set(e, ERR_REFUSED, "the engine has no table " EVENTS_TABLE);
     }
     r = disk_reserve_check(b->data, strtoull(response + UUID_TEXT_LEN, NULL, 10),
-                           "the backup's temporary copy of all events", e);
+                           DISK_FOR_COLD_COPY, e);
     if (r != 0) {
         b->data_disk_full = true;
         return r;

@@ -49,9 +49,8 @@ int backup_exists(const char *root, const char *path, struct err *e)
 int backup_check_space(const struct backup *b, uint64_t bytes, struct err *e)
 {
     struct err why;
-    if (b->measuring ||
-        (b->options.staging ? disk_reserve_check(b->tree, bytes, "the backup", &why)
-                            : disk_reserve_check_backup(b->tree, bytes, &why)) == 0) {
+    enum disk_work work = b->options.staging ? DISK_FOR_STAGING : DISK_FOR_BACKUP;
+    if (b->measuring || disk_reserve_check(b->tree, bytes, work, &why) == 0) {
         return 0;
     }
     return err_set(e, ERR_NO_SPACE, "%.160s. Free some space%s%s", why.text,

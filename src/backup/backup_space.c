@@ -7,11 +7,6 @@
 #include <stdlib.h>
 
 #include "backup/backup.h"
-#include "files/ledger/ledger.h"
-#include "files/package/deleted_project.h"
-#include "files/package/given_up.h"
-#include "files/package/package_load.h"
-#include "files/package/proof.h"
 #include "os/identity.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -97,23 +92,22 @@ static void measure_database(struct backup *b, const char *name, bool on_data_di
 
 int backup_measure(struct backup *b, uint64_t *missing_bytes, struct err *e)
 {
-    static const char *const databases[] = {STORE_FILE, DELIVERY_FILE, LEDGER_FILE};
-    static const char *const folders[] = {LEDGER_FOLDER,   DELETED_PROJECTS_FOLDER,
-                                          GIVEN_UP_FOLDER, PROOF_FOLDER,
-                                          "packages",      "receipts",
-                                          "uploads"};
     struct os_disk disk;
+    const char *name;
+    bool is_database;
 
     b->measuring = true;
     int r = backup_journal(b, e); /* it also learns the server's reserve */
-    uint64_t floor = disk_reserve_backup_floor(b->dir);
+    uint64_t floor = disk_reserve_floor_in(b->dir, DISK_FOR_BACKUP);
 
-    for (size_t i = 0; r == 0 && i < sizeof databases / sizeof *databases; i++) {
-        measure_database(b, databases[i], floor > 0);
+    for (size_t i = 0; r == 0 && (name = backup_artifact_store(i, &is_database)) != nullptr; i++) {
+        if (is_database) {
+            measure_database(b, name, floor > 0);
+        } else {
+            r = measure_folder(b, name, e);
+        }
     }
-    for (size_t i = 0; r == 0 && i < sizeof folders / sizeof *folders; i++) {
-        r = measure_folder(b, folders[i], e);
-    }
+    measure_database(b, STORE_FILE, floor > 0);
     r = r != 0 ? r : backup_engine(b, e);
     b->measuring = false;
     if (r != 0) {

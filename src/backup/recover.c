@@ -144,7 +144,7 @@ static int check_space(struct staging *s, uint64_t bytes, struct err *e)
     struct err why;
 
     s->copied_bytes += bytes;
-    if (disk_reserve_check(s->data, bytes + s->copied_bytes, "the recovery", &why) == 0) {
+    if (disk_reserve_check(s->data, bytes + s->copied_bytes, DISK_FOR_RECOVERY, &why) == 0) {
         return 0;
     }
     return err_set(e, ERR_NO_SPACE, "%.150s. Free some space%s", why.text,

@@ -75,7 +75,7 @@ int restore_check(const char *data, struct err *e)
 
 int restore_check_space(const char *data, uint64_t bytes, struct err *e)
 {
-    return disk_reserve_check(data, bytes, "a restore beside the running server", e);
+    return disk_reserve_check(data, bytes, DISK_FOR_RESTORE, e);
 }
 
 /* ---- the backup ---- */

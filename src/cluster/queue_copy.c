@@ -172,7 +172,7 @@ static int check_space(const char *data, struct err *e)
     int r = path_join(path, data, STORE_FILE, e);
 
     if (r == 0 && os_stat(path, &file) == 0) {
-        r = disk_reserve_check(data, file.size, "a snapshot", e);
+        r = disk_reserve_check(data, file.size, DISK_FOR_SNAPSHOT, e);
     }
     return r;
 }

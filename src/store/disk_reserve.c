@@ -162,7 +162,7 @@ void disk_reserve_read(struct disk_reserve *out)
 
 uint64_t disk_reserve_room(const struct disk_reserve *r, uint64_t queued_bytes)
 {
-    uint64_t taken = r->bytes + r->margin_bytes + (r->has_engine ? queued_bytes : 0);
+    uint64_t taken = disk_reserve_floor(r, DISK_FOR_CAPTURE) + (r->has_engine ? queued_bytes : 0);
 
     return r->free_bytes - least(r->free_bytes, taken);
 }
@@ -172,7 +172,7 @@ uint64_t disk_reserve_capture_floor(void)
     struct disk_reserve r;
 
     disk_reserve_read(&r);
-    return r.bytes + r.margin_bytes;
+    return disk_reserve_floor(&r, DISK_FOR_CAPTURE);
 }
 
 /* ---- the space for files ---- */
@@ -226,30 +226,44 @@ void disk_reserve_publish_files(void)
     }
 }
 
-/* ---- the floors above capture's, lowest first ---- */
+/* ---- the floors ---- */
 
-/* Below that of uploads, so that a growing index or log cannot block the last accepted file. */
-static uint64_t delivery_floor(const struct disk_reserve *r)
-{
-    return r->bytes + r->margin_bytes + r->margin_bytes / 2;
-}
+/* What each kind of work leaves free above the reserve, lowest first. */
+static const struct {
+    const char *name; /* the subject of a message */
+    unsigned half_margins;
+    bool leaves_files; /* what is reserved for them */
+    bool leaves_kept;  /* on a server with events, so that no project meets its allowance */
+} floors[] = {
+    [DISK_FOR_CAPTURE] = {"capture", .half_margins = 2},
+    /* Below uploads, so that a growing index or log cannot block the last accepted file. */
+    [DISK_FOR_PACKAGE] = {"the package", .half_margins = 3},
+    [DISK_FOR_DELIVERY] = {"the delivery", .half_margins = 3},
+    /* These may use the kept space, because the server needs them done. */
+    [DISK_FOR_MAINTENANCE] = {"a merge", .half_margins = 4, .leaves_files = true},
+    [DISK_FOR_SNAPSHOT] = {"a snapshot", .half_margins = 4, .leaves_files = true},
+    [DISK_FOR_STAGING] = {"the backup", .half_margins = 4, .leaves_files = true},
+    [DISK_FOR_COLD_COPY] = {"the backup's temporary copy of all events", .half_margins = 4,
+                            .leaves_files = true},
+    [DISK_FOR_DOWNLOAD] = {"downloading the backup's events", .half_margins = 4,
+                           .leaves_files = true},
+    [DISK_FOR_RECOVERY] = {"the recovery", .half_margins = 4, .leaves_files = true},
+    [DISK_FOR_RESTORE] = {"a restore beside the running server", .half_margins = 4,
+                          .leaves_files = true},
+    /* The upload API counts what is reserved for files itself. */
+    [DISK_FOR_UPLOAD] = {"an upload", .half_margins = 4, .leaves_kept = true},
+    [DISK_FOR_BACKUP] = {"the backup", .half_margins = 4, .leaves_files = true,
+                         .leaves_kept = true},
+};
 
-static uint64_t bulk_floor(const struct disk_reserve *r)
+uint64_t disk_reserve_floor(const struct disk_reserve *r, enum disk_work work)
 {
-    return r->bytes + 2 * r->margin_bytes + disk_reserve_files().bytes;
-}
-
-/* A stopped project goes on only at a tenth more than the kept space. */
-uint64_t disk_reserve_upload_floor(const struct disk_reserve *r)
-{
+    /* A stopped project goes on only at a tenth more than the kept space. */
     uint64_t kept = r->has_events ? r->kept_bytes + r->kept_bytes / 10 : 0;
 
-    return r->bytes + 2 * r->margin_bytes + kept;
-}
-
-static uint64_t backup_floor(const struct disk_reserve *r)
-{
-    return disk_reserve_upload_floor(r) + disk_reserve_files().bytes;
+    return r->bytes + floors[work].half_margins * r->margin_bytes / 2 +
+           (floors[work].leaves_files ? disk_reserve_files().bytes : 0) +
+           (floors[work].leaves_kept ? kept : 0);
 }
 
 uint64_t disk_reserve_inode_floor(const struct disk_reserve *r)
@@ -257,20 +271,12 @@ uint64_t disk_reserve_inode_floor(const struct disk_reserve *r)
     return r->inodes + r->inodes / 4;
 }
 
-uint64_t disk_reserve_bulk_floor(void)
-{
-    struct disk_reserve r;
-
-    disk_reserve_read(&r);
-    return bulk_floor(&r);
-}
-
 bool disk_reserve_below_bulk_floor(void)
 {
     struct disk_reserve r;
 
     disk_reserve_read(&r);
-    return r.reached || r.free_bytes < bulk_floor(&r);
+    return r.reached || r.free_bytes < disk_reserve_floor(&r, DISK_FOR_MAINTENANCE);
 }
 
 void disk_reserve_set_refresh(void (*refresh)(void))
@@ -303,14 +309,14 @@ static bool is_on_data_disk(const char *dir)
     return known && os_space_of(dir, &other) == 0 && data == other; /* `dir` may hang */
 }
 
-static int check_floor(uint64_t (*floor_of)(const struct disk_reserve *), uint64_t bytes,
-                       const char *job, struct err *e)
+static int check_floor(enum disk_work work, uint64_t bytes, struct err *e)
 {
+    const char *job = floors[work].name;
     struct disk_reserve r;
 
     refresh_if_due();
     disk_reserve_read(&r);
-    uint64_t floor = floor_of(&r), inodes = disk_reserve_inode_floor(&r);
+    uint64_t floor = disk_reserve_floor(&r, work), inodes = disk_reserve_inode_floor(&r);
     bool fits = r.free_bytes >= floor && r.free_bytes - floor >= bytes;
 
     if (fits && r.free_inodes >= inodes) {
@@ -327,30 +333,25 @@ static int check_floor(uint64_t (*floor_of)(const struct disk_reserve *), uint64
                    "must stay free for capture%s",
                    job, (unsigned long long)((floor + bytes - r.free_bytes + MIB - 1) / MIB),
                    (unsigned long long)((floor + MIB - 1) / MIB),
-                   floor_of != delivery_floor && disk_reserve_files().bytes > 0
+                   floors[work].leaves_files && disk_reserve_files().bytes > 0
                        ? " and undelivered files"
                        : "");
 }
 
-int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e)
+int disk_reserve_check(const char *dir, uint64_t bytes, enum disk_work work, struct err *e)
 {
-    return is_on_data_disk(dir) ? check_floor(bulk_floor, bytes, job, e) : 0;
+    return is_on_data_disk(dir) ? check_floor(work, bytes, e) : 0;
 }
 
-int disk_reserve_check_backup(const char *dir, uint64_t bytes, struct err *e)
-{
-    return is_on_data_disk(dir) ? check_floor(backup_floor, bytes, "the backup", e) : 0;
-}
-
-uint64_t disk_reserve_backup_floor(const char *dir)
+uint64_t disk_reserve_floor_in(const char *dir, enum disk_work work)
 {
     struct disk_reserve r;
 
     disk_reserve_read(&r);
-    return is_on_data_disk(dir) ? backup_floor(&r) : 0;
+    return is_on_data_disk(dir) ? disk_reserve_floor(&r, work) : 0;
 }
 
-int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, const char *job,
+int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, enum disk_work work,
                                struct err *e)
 {
     /* Two copies must not both be granted the same free space. */
@@ -360,7 +361,7 @@ int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, const ch
         return 0;
     }
     mutex_lock(&allocation_lock);
-    int r = check_floor(delivery_floor, bytes, job, e);
+    int r = check_floor(work, bytes, e);
     if (r == 0) {
         (void)os_reserve(fd, 0, bytes); /* if this fails, the writes report any lack of space */
     }

@@ -25,6 +25,22 @@ struct disk_reserve {
     bool near;                        /* or they soon may be */
 };
 
+/* What takes space on the data's disk. The table in disk_reserve.c says who stops before whom. */
+enum disk_work : unsigned char {
+    DISK_FOR_CAPTURE,
+    DISK_FOR_PACKAGE,
+    DISK_FOR_DELIVERY,
+    DISK_FOR_MAINTENANCE, /* of the engine's tables */
+    DISK_FOR_SNAPSHOT,
+    DISK_FOR_STAGING, /* the local copy of a backup to a bucket */
+    DISK_FOR_COLD_COPY,
+    DISK_FOR_DOWNLOAD,
+    DISK_FOR_RECOVERY,
+    DISK_FOR_RESTORE,
+    DISK_FOR_UPLOAD,
+    DISK_FOR_BACKUP, /* to a directory */
+};
+
 /* Names the data directory (borrowed) and the disk_reserve_bytes setting, and releases the files if
  * the disk is full, because starting needs space. */
 void disk_reserve_open(const char *data, uint64_t setting);
@@ -44,25 +60,21 @@ void disk_reserve_read(struct disk_reserve *out);
 uint64_t disk_reserve_room(const struct disk_reserve *r, uint64_t queued_bytes);
 /* The free space at which capture stops. */
 uint64_t disk_reserve_capture_floor(void);
-/* The free space that uploads leave. It is a margin higher, so that capture continues. On a server
- * with events it also includes the kept space, so that no project meets its allowance. */
-uint64_t disk_reserve_upload_floor(const struct disk_reserve *r);
+/* The free space that this work leaves. */
+uint64_t disk_reserve_floor(const struct disk_reserve *r, enum disk_work work);
+/* The same in `dir`, now: 0 unless it is on the data's file system. */
+uint64_t disk_reserve_floor_in(const char *dir, enum disk_work work);
 /* The inodes that everything but capture leaves. */
 uint64_t disk_reserve_inode_floor(const struct disk_reserve *r);
-/* The free space that other work leaves: capture's floor, a margin, and what is reserved for files.
- * That work may use the kept space, because the server needs it done. */
-uint64_t disk_reserve_bulk_floor(void);
+/* Whether maintenance and the work that shares its floor must stop. */
 bool disk_reserve_below_bulk_floor(void);
 /* ERR_NO_SPACE if `dir` is on the data's file system, and writing `bytes` there would leave less
- * than that, or too few inodes. `job` is the subject of the message, such as "the backup". */
-int disk_reserve_check(const char *dir, uint64_t bytes, const char *job, struct err *e) MUST_CHECK;
-/* For a backup to a directory: the same, but it also leaves the kept space, as uploads do. */
-int disk_reserve_check_backup(const char *dir, uint64_t bytes, struct err *e) MUST_CHECK;
-/* The free space that such a backup leaves in `dir`: 0 unless it is on the data's file system. */
-uint64_t disk_reserve_backup_floor(const char *dir);
-/* For the copies that file delivery writes, which may use what is reserved for files: checks as
- * above, and allocates `bytes` to `fd`, a new file in `dir`. Does nothing on other file systems. */
-int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, const char *job,
+ * than the work's floor, or too few inodes. */
+int disk_reserve_check(const char *dir, uint64_t bytes, enum disk_work work,
+                       struct err *e) MUST_CHECK;
+/* For the copies that file delivery writes: checks as above, and allocates `bytes` to `fd`, a new
+ * file in `dir`. Does nothing on other file systems. */
+int disk_reserve_allocate_copy(const char *dir, int fd, uint64_t bytes, enum disk_work work,
                                struct err *e) MUST_CHECK;
 
 /* What the upload API tells other work. Other processes read it from DATA/reserve/files. */

@@ -253,7 +253,7 @@ static int fetch_engine(struct download *d, const char *dir, const char *tree, s
     if (r < 0) {
         return err_os(e, r, "create", d->tree);
     }
-    r = disk_reserve_check(dir, bytes, "downloading the backup's events", e);
+    r = disk_reserve_check(dir, bytes, DISK_FOR_DOWNLOAD, e);
     if (r != 0) {
         return r;
     }

@@ -98,8 +98,9 @@ static bool merge_fits(const char *data, const struct buf *parts, const char *da
             bytes += part_bytes(data, part);
         }
     }
-    return bytes == 0 || (os_disk(data, &disk) == 0 && bytes <= disk.bytes / PARTS_PER_DISK &&
-                          disk_reserve_check(data, bytes, "a merge", &(struct err){}) == 0);
+    return bytes == 0 ||
+           (os_disk(data, &disk) == 0 && bytes <= disk.bytes / PARTS_PER_DISK &&
+            disk_reserve_check(data, bytes, DISK_FOR_MAINTENANCE, &(struct err){}) == 0);
 }
 
 /* The deleter rewrites a day for each statement, and with a cold tier it copies every part. One

@@ -155,7 +155,10 @@ bool migration_prepare(struct script *s, const struct catalog *c)
 /* The migration must not fill the disk that intake needs. */
 static uint64_t reserved_bytes(const struct script *s)
 {
-    return s->target->embedded ? disk_reserve_bulk_floor() : 0;
+    struct disk_reserve reserve;
+
+    disk_reserve_read(&reserve);
+    return s->target->embedded ? disk_reserve_floor(&reserve, DISK_FOR_MAINTENANCE) : 0;
 }
 
 static void check_space(struct script *s)

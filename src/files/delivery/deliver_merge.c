@@ -149,7 +149,7 @@ static void add_disk_limits(struct delivery_merge_rule *rule)
     struct file_reserve files = disk_reserve_files();
 
     disk_reserve_read(&disk);
-    uint64_t floor = disk_reserve_upload_floor(&disk) + files.bytes;
+    uint64_t floor = disk_reserve_floor(&disk, DISK_FOR_UPLOAD) + files.bytes;
     if (disk.free_bytes != UINT64_MAX) {
         rule->intake_bytes = disk.free_bytes > floor ? disk.free_bytes - floor : 1;
     }

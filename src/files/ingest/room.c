@@ -95,7 +95,8 @@ uint64_t room_floor(uint64_t min_free_bytes, uint64_t disk_bytes)
 {
     struct disk_reserve reserve;
     disk_reserve_read(&reserve);
-    return greater(room_least(min_free_bytes, disk_bytes), disk_reserve_upload_floor(&reserve));
+    return greater(room_least(min_free_bytes, disk_bytes),
+                   disk_reserve_floor(&reserve, DISK_FOR_UPLOAD));
 }
 
 uint64_t room_least_inodes(uint64_t inodes)

@@ -214,7 +214,7 @@ static int enough_room(struct merge *m)
 
     package_path(path, m->job->data, DELIVERY_PACKAGES);
     bool too_large = os_disk(path, &disk) == 0 && disk.free_bytes < want;
-    int r = disk_reserve_allocate_copy(path, m->fd, want, "the package", m->e);
+    int r = disk_reserve_allocate_copy(path, m->fd, want, DISK_FOR_PACKAGE, m->e);
     if (r == 0 && too_large) { /* packages/ is a file system of its own */
         return err_set(m->e, ERR_NO_SPACE, "the package has %llu bytes, and %llu are free in %s",
                        (unsigned long long)want, (unsigned long long)disk.free_bytes, path);
