@@ -1,4 +1,5 @@
 /* The S3 operations on objects, listings and multipart uploads. */
+#include "base/text.h"
 #include "net/net.h"
 #include "net/s3_internal.h"
 
@@ -182,6 +183,34 @@ int s3_list(struct s3 *s3, const char *prefix, s3_key_fn *fn, void *ctx, struct 
         r = r != 0 ? r : visit_page(buf_slice(&xml), prefix, token, fn, ctx, e);
         buf_free(&xml);
     } while (r == 0 && token[0] != '\0');
+    return r;
+}
+
+int s3_list_page(struct s3 *s3, const char *prefix, const char *after, s3_object_fn *fn, void *ctx,
+                 bool *more, struct err *e)
+{
+    char key[S3_KEY_MAX + 1], text[24] = "";
+    struct buf query = {}, xml = {};
+    struct slice page = {}, entry;
+    uint64_t size_bytes;
+
+    net_put_query(&query, "list-type", SLICE("2"));
+    net_put_query(&query, "prefix", slice_cstr(prefix));
+    net_put_query(&query, "start-after", slice_cstr(after));
+    int r = send_query(s3, (struct s3_request){.method = "GET", .document = &xml}, &query, e);
+    struct slice rest = buf_slice(&xml);
+    if (r == 0 && (!s3_xml_next(&rest, "ListBucketResult", &page) ||
+                   !s3_xml_text(page, "IsTruncated", text, sizeof text))) {
+        r = malformed(e);
+    }
+    *more = strcmp(text, "true") == 0;
+    while (r == 0 && s3_xml_next(&page, "Contents", &entry)) {
+        bool valid = s3_xml_text(entry, "Key", key, sizeof key) &&
+                     s3_xml_text(entry, "Size", text, sizeof text) &&
+                     text_number(slice_cstr(text), 19, &size_bytes);
+        r = valid ? fn(ctx, key, size_bytes, e) : malformed(e);
+    }
+    buf_free(&xml);
     return r;
 }
 

@@ -110,6 +110,10 @@ bool s3_keeps_versions(const struct s3 *s3);
 int s3_delete(struct s3 *s3, const char *key, struct err *e) MUST_CHECK;
 /* Visits every key that begins with the prefix, on all pages. */
 int s3_list(struct s3 *s3, const char *prefix, s3_key_fn *fn, void *ctx, struct err *e) MUST_CHECK;
+/* Visits one page of the keys that begin with the prefix and come after `after`. */
+typedef int s3_object_fn(void *ctx, const char *key, uint64_t size_bytes, struct err *e);
+int s3_list_page(struct s3 *s3, const char *prefix, const char *after, s3_object_fn *fn, void *ctx,
+                 bool *more, struct err *e) MUST_CHECK;
 
 /* Multipart uploads. Parts count from 1, and may be sent through different clients. */
 int s3_upload_begin(struct s3 *s3, const char *key, struct s3_upload *out,

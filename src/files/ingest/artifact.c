@@ -327,6 +327,7 @@ int artifact_new(const struct artifact_options *options, struct store *store, st
     space_init(&a->space);
     attempts_init(&a->attempts);
     cleaner_init(&a->cleaner);
+    deleted_contents_init(&a->deleted);
     if (store != NULL) {
         artifact_attach(a, store);
     }
@@ -383,6 +384,7 @@ void artifact_free(struct artifact *a)
     space_stop(a);
     pending_destroy(&a->pending);
     cleaner_destroy(&a->cleaner);
+    deleted_contents_destroy(&a->deleted);
     space_destroy(&a->space);
     room_destroy(&a->room);
     attempts_destroy(&a->attempts);

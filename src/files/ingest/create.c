@@ -109,6 +109,24 @@ int artifact_check_project(const struct artifact *a, struct http_request *req,
     return r;
 }
 
+/* Without a key the status is 403, because a client responds to 401 with any key that it has. */
+int artifact_check_key(const struct artifact *a, struct http_request *req, const char *project,
+                       struct err *e)
+{
+    const struct project *p = control_project(a->control, slice_cstr(project));
+    struct slice token;
+
+    if (!p->artifacts.key_optional) {
+        return 0;
+    }
+    if (!http_on_unix_socket(req) && !http_bearer(req, &token)) {
+        return err_set(e, ERR_FORBIDDEN,
+                       "asking by name needs a key with the scope artifacts:write, although "
+                       "uploads to this project do not");
+    }
+    return check_key(a, req, p, e);
+}
+
 static bool needs_checksum(const struct artifact *a, const struct metadata *m)
 {
     const struct project *p = control_project(a->control, slice_cstr(m->project));

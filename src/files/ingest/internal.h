@@ -12,6 +12,7 @@
 #include "files/ingest/pending.h"
 #include "files/ingest/registry.h"
 #include "files/ingest/room.h"
+#include "files/package/deleted_contents.h"
 #include "store/projects/control.h"
 
 #define LOW_SPACE_RETRY_S 60
@@ -72,6 +73,8 @@ struct artifact {
     struct space space;
     unsigned askers; /* loop thread: questions that have a thread of their own */
     atomic_uint receipt_waiters;
+    atomic_uint lookup_waiters;
+    struct deleted_contents deleted;
     struct cleaner cleaner;
     _Atomic int64_t abandoned[ABANDONED_SLOTS]; /* the ids of recently deleted projects */
 };
@@ -149,13 +152,16 @@ void artifact_count_refusal(const struct artifact *a, struct http_request *req,
 /* Whether the request may create an upload in the project that *m names. */
 int artifact_check_project(const struct artifact *a, struct http_request *req,
                            const struct metadata *m, bool is_part, struct err *e) MUST_CHECK;
+/* After that, whether it has a key that may upload there, even if the project requires none. */
+int artifact_check_key(const struct artifact *a, struct http_request *req, const char *project,
+                       struct err *e) MUST_CHECK;
 
 /* On the thread of a POST: room_take for the new upload and its copies, into op->promise. */
 int op_reserve(struct op *op, const struct upload_info *info, uint64_t bytes,
                struct err *e) MUST_CHECK;
 
 /* ---- receipts.c ---- */
-#define RECEIPTS_BODY_BYTES_MAX 65536
+#define RECEIPTS_BODY_BYTES_MAX (256u << 10)
 void artifact_receipts(void *door, struct http_request *req);
 
 /* ---- concat.c: on the request's thread ---- */

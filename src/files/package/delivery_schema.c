@@ -31,6 +31,7 @@
 #include "base/log.h"
 #include "files/package/delivery.h"
 #include "files/package/delivery_listing.h"
+#include "files/package/name_match.h"
 #include "store/schema.h"
 
 static const char version_1[] =
@@ -179,7 +180,13 @@ int delivery_schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
 
 int delivery_schema_forward(struct sqlite3 *db, int64_t version, struct err *e)
 {
-    return delivery_schema_migrate(db, version, DELIVERY_SCHEMA, e);
+    struct err why;
+    int r = delivery_schema_migrate(db, version, DELIVERY_SCHEMA, e);
+
+    if (r == 0 && name_match_create_index(db, &why) != 0) { /* deliveries do not need it */
+        log_line(LOG_WARN, "deliver", "cannot index the names of files: %s", why.text);
+    }
+    return r;
 }
 
 int delivery_schema_migrate(struct sqlite3 *db, int64_t version, int target, struct err *e)

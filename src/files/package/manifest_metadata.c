@@ -40,6 +40,14 @@ void manifest_metadata_put_value(struct buf *out, struct slice header, struct sl
     }
 }
 
+static bool is_own(struct slice key, struct slice value)
+{
+    /* Uppy sends "null" for a file outside a folder. */
+    return !slice_eq(key, SLICE("project")) && !slice_eq(key, SLICE("checksum")) &&
+           !slice_eq(key, SLICE("filename")) &&
+           !(slice_eq(key, SLICE("relativePath")) && slice_eq(value, SLICE("bnVsbA==")));
+}
+
 /* Writes nothing and returns false if the uploader sent no keys of its own. */
 static bool put_field(struct buf *out, struct slice header)
 {
@@ -48,12 +56,8 @@ static bool put_field(struct buf *out, struct slice header)
 
     for (struct slice key, value; manifest_metadata_next(&header, &key, &value);) {
         size_t length = 0;
-        if (slice_eq(key, SLICE("project")) || slice_eq(key, SLICE("checksum")) ||
-            slice_eq(key, SLICE("filename"))) {
+        if (!is_own(key, value)) {
             continue;
-        }
-        if (slice_eq(key, SLICE("relativePath")) && slice_eq(value, SLICE("bnVsbA=="))) {
-            continue; /* Uppy sends "null" for a file outside a folder */
         }
         buf_put_cstr(out, any ? "," : FIELD_START);
         any = true;
@@ -145,16 +149,49 @@ int manifest_metadata_keep(const char *data, const char *package_id, const char 
     return r;
 }
 
+static int read_kept_info(const char *data, const char *object_id, struct upload_info *info,
+                          struct err *e)
+{
+    struct buf json = {};
+    int r = read_info(data, "uploads", object_id, &json, info, e);
+
+    if (r == ERR_NOT_FOUND) { /* in this order, a concurrent purge cannot hide both */
+        r = read_info(data, PROOF_FOLDER, object_id, &json, info, e);
+    }
+    buf_free(&json);
+    return r;
+}
+
+static bool includes(struct slice header, struct slice pairs)
+{
+    for (struct slice key, value; manifest_metadata_next(&pairs, &key, &value);) {
+        struct slice rest = header, other_key, other_value;
+        bool found = !is_own(key, value);
+
+        while (!found && manifest_metadata_next(&rest, &other_key, &other_value)) {
+            found = slice_eq(key, other_key) && slice_eq(value, other_value);
+        }
+        if (!found) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool manifest_metadata_equals(const char *data, const char *object_id, struct slice header)
+{
+    struct upload_info info;
+    int r = read_kept_info(data, object_id, &info, &(struct err){});
+    const struct slice own = r == 0 ? slice_cstr(info.metadata) : SLICE("");
+
+    return (r == 0 || r == ERR_NOT_FOUND) && includes(own, header) && includes(header, own);
+}
+
 int manifest_metadata_put(struct buf *out, const char *data, const char *object_id, struct err *e)
 {
     struct upload_info info;
-    struct buf json = {0};
-    int r = read_info(data, "uploads", object_id, &json, &info, e);
+    int r = read_kept_info(data, object_id, &info, e);
 
-    if (r == ERR_NOT_FOUND) { /* in this order, a concurrent purge cannot hide both */
-        r = read_info(data, PROOF_FOLDER, object_id, &json, &info, e);
-    }
-    buf_free(&json);
     if (r != 0 || !put_field(out, slice_cstr(info.metadata))) {
         buf_put_cstr(out, r == ERR_CORRUPT ? ",\"metadata\":null" : FIELD_START "}");
     }

@@ -22,5 +22,8 @@ int manifest_metadata_keep(const char *data, const char *package_id, const char 
 /* Appends a comma and the field, even if it is empty. With ERR_CORRUPT, its value is null. */
 int manifest_metadata_put(struct buf *out, const char *data, const char *object_id,
                           struct err *e) MUST_CHECK;
+/* Whether the upload's own keys and values are those of `header`, in any order. False if they
+ * cannot be read. */
+bool manifest_metadata_equals(const char *data, const char *object_id, struct slice header);
 
 #endif
