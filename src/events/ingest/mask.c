@@ -40,6 +40,28 @@ static bool is_encoded_punctuation(const char *at, const char *end)
     return begins_with(at, end, SLICE("%3d")) || is_separator(&spellings[2], at, end);
 }
 
+/* A hash router puts #/ or #!/ before the parameters that a sign-in appends to the URL. */
+static bool ends_in_route_start(const struct spelling *s, struct slice text)
+{
+    size_t length = text.len;
+
+    text.len -= ends_with(text, "/");
+    while (text.len < length && ends_with(text, "\\")) { /* of a slash in JSON */
+        text.len--;
+    }
+    text.len -= ends_with(text, "!");
+    return ends_with(text, "#") || (s->separators[0] != nullptr && ends_with(text, "%23"));
+}
+
+/* The same, percent-encoded, looks like the beginning of a name. */
+static struct slice after_encoded_route_start(struct slice name)
+{
+    const char *end = name.ptr + name.len;
+
+    name = slice_from(name, begins_with(name.ptr, end, SLICE("%21")) ? 3 : 0);
+    return slice_from(name, begins_with(name.ptr, end, SLICE("%2f")) ? 3 : 0);
+}
+
 /* The name of the parameter that ends at `equals`, or an empty slice if none does. Forms have names
  * such as user[password], which browsers percent-encode. */
 static struct slice name_before(const struct spelling *s, const char *text, const char *equals)
@@ -52,11 +74,13 @@ static struct slice name_before(const struct spelling *s, const char *text, cons
     }
     if (name == text ||
         (memchr("?&#;", name[-1], 4) == NULL && !begins_with(name - 1, equals, SLICE("\\u0026")) &&
-         !is_separator(s, name - 1, equals))) {
+         !is_separator(s, name - 1, equals) &&
+         !ends_in_route_start(s, slice_of(text, (size_t)(name - text))))) {
         return SLICE("");
     }
     size_t separator_rest = name[-1] == '%' ? 2 : name[-1] == '\\' ? 5 : 0;
-    return slice_from(slice_of(name, (size_t)(equals - name)), separator_rest);
+    return after_encoded_route_start(
+        slice_from(slice_of(name, (size_t)(equals - name)), separator_rest));
 }
 
 /* The bytes of the value's next character, or 0 at its end. Only a `whole` value goes on after a
@@ -83,9 +107,8 @@ static bool find_parameters(const struct spelling *s, char *text, const char *en
     bool found = false;
 
     for (char *at = text; (at = memchr(at, s->equals.ptr[0], (size_t)(end - at))) != NULL;) {
-        enum secret_kind kind = begins_with(at, end, s->equals)
-                                    ? secret_kind_of(name_before(s, text, at))
-                                    : SECRET_NONE;
+        struct slice name = begins_with(at, end, s->equals) ? name_before(s, text, at) : SLICE("");
+        enum secret_kind kind = secret_kind_of(name);
 
         if (kind == SECRET_NONE) {
             at++;
@@ -95,7 +118,7 @@ static bool find_parameters(const struct spelling *s, char *text, const char *en
         for (size_t step; (step = value_step(s, at, end, secret_has_any_characters(kind))) > 0;) {
             at += step;
         }
-        bool is_secret = secret_is_value(kind, slice_of(start, (size_t)(at - start)));
+        bool is_secret = secret_is_value(kind, name, slice_of(start, (size_t)(at - start)));
         if (is_secret && overwrite) {
             memset(start, '*', (size_t)(at - start));
         }

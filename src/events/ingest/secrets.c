@@ -6,8 +6,10 @@
 
 static constexpr size_t CODE_CHARS_MIN = 4;
 static constexpr size_t PASSWORD_CHARS_MIN = 6;
+static constexpr size_t TOKEN_DIGITS_MIN = 6;
 static constexpr size_t TOKEN_CHARS_MIN = 8;
 static constexpr size_t RANDOM_CHARS_MIN = 16;
+static constexpr size_t COUPON_CHARS_MAX = 24;
 /* The longest runs in words. */
 static constexpr size_t CONSONANTS_MAX = 4;
 static constexpr size_t DIGITS_MAX = 8;
@@ -78,10 +80,22 @@ static bool names_pass(struct slice name)
     return name.len == 0 || cut_any_ending(&name, WORDS("user", "login", "account", "admin", "db"));
 }
 
+/* As in verification_code or resetCode, but not in preset_code. */
+static bool names_sign_in_code(struct slice name)
+{
+    if (!cut_ending(&name, "code")) {
+        return false;
+    }
+    (void)cut_any_ending(&name, WORDS("_", "-"));
+    return !cut_ending(&name, "preset") &&
+           cut_any_ending(&name, WORDS("verification", "confirmation", "reset", "recovery", "login",
+                                       "auth", "authorization"));
+}
+
 /* As in totp, otpCode or user[otp_attempt]. */
 static bool names_one_time_password(struct slice name)
 {
-    if (cut_ending(&name, "passcode")) {
+    if (names_sign_in_code(name) || cut_ending(&name, "passcode")) {
         return true;
     }
     (void)cut_any_ending(&name, WORDS("code", "attempt"));
@@ -89,12 +103,18 @@ static bool names_one_time_password(struct slice name)
     return cut_ending(&name, "otp");
 }
 
+static struct slice without_bracket(struct slice name)
+{
+    (void)cut_any_ending(&name, WORDS("]", "%5d", "%255d"));
+    return name;
+}
+
 enum secret_kind secret_kind_of(struct slice name)
 {
     if (name.len < strlen("key")) {
         return SECRET_NONE;
     }
-    (void)cut_any_ending(&name, WORDS("]", "%5d", "%255d"));
+    name = without_bracket(name);
     if (slice_eq_fold(name, SLICE("token"))) {
         return SECRET_TOKEN_OR_WORD;
     }
@@ -219,7 +239,22 @@ static bool is_flag(struct slice value)
            value.len == 0;
 }
 
-bool secret_is_value(enum secret_kind kind, struct slice value)
+static bool is_token_of_digits(const struct shape *s)
+{
+    return s->length >= TOKEN_DIGITS_MIN && s->count[DIGIT] == s->length;
+}
+
+/* For a value of capitals and digits. Nothing else tells a coupon from a key in base32. */
+static bool is_key_in_capitals(struct slice name, const struct shape *s)
+{
+    name = without_bracket(name);
+    bool may_be_coupon =
+        cut_ending(&name, "code") && s->length <= COUPON_CHARS_MAX && !s->is_hexadecimal;
+
+    return s->length >= RANDOM_CHARS_MIN && !may_be_coupon && (s->count[DIGIT] > 0 || !is_words(s));
+}
+
+bool secret_is_value(enum secret_kind kind, struct slice name, struct slice value)
 {
     const struct shape s = shape_of(value);
     bool looks_random = s.length >= RANDOM_CHARS_MIN &&
@@ -235,15 +270,17 @@ bool secret_is_value(enum secret_kind kind, struct slice value)
                (s.has_symbol || s.has_odd_number ||
                 (s.count[CAPITAL] > 1 && s.count[SMALL] > 0 && is_jumble(&s)));
     case SECRET_ONE_TIME_PASSWORD:
-        return s.length >= CODE_CHARS_MIN && (s.count[DIGIT] > 1 || is_jumble(&s));
+        return s.length >= CODE_CHARS_MIN && (s.count[DIGIT] > 1 || is_jumble(&s) || looks_random);
     case SECRET_TOKEN:
-        return s.length >= TOKEN_CHARS_MIN;
+        return s.length >= TOKEN_CHARS_MIN || is_token_of_digits(&s);
     case SECRET_TOKEN_OR_WORD:
-        return looks_random || (s.length >= TOKEN_CHARS_MIN && (s.numbers > 0 || !is_words(&s)));
+        return looks_random || is_token_of_digits(&s) ||
+               (s.length >= TOKEN_CHARS_MIN && (s.numbers > 0 || !is_words(&s)));
     case SECRET_SIGNATURE:
         return looks_random;
     case SECRET_CODE:
-        return looks_random && s.count[CAPITAL] + s.count[DIGIT] < s.length && !is_words(&s);
+        return s.count[CAPITAL] + s.count[DIGIT] == s.length ? is_key_in_capitals(name, &s)
+                                                             : looks_random && !is_words(&s);
     case SECRET_NONE:
         break;
     }

@@ -5,6 +5,8 @@ import string
 
 import pytest
 from capture_kit import b64, packed, quote, serving
+from conftest import ROOT
+from mutation_client import Client
 from waiting import wait_for
 
 TOKEN = "Zk3vQ9xT1bLm8RwY2cNd"
@@ -12,8 +14,34 @@ LINK, STARS = f"https://a.example/login?token={TOKEN}", "https://a.example/login
 JWT = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiIxMjMifQ.dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk"
 NAMES = ["token", "access_token", "token_hash", "client_secret", "password", "X-Amz-Signature", "sig",
          "apiKey", "CODE", "jwt"]
-# The part between < and > is masked.
-URLS = [*(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
+HEX, BASE32 = "2D711642B726B04401627CA9FBAC32F5", "JBSWY3DPEHPK3PXPGEZDGNBVMFRGGZDF"
+# The part between < and > is masked. Version 0.12.0 stored these secrets.
+ONCE_STORED = [
+    f"/r?api_key=<{HEX}>", f"/callback?code=<{HEX * 2}>", f"/?code=<{HEX[:16]}>", "/?code=<6036281234567890123>",
+    *(f"/?{name}=<{BASE32}>&a=1" for name in ("key", "apiKey", "code", "user%5Bcode%5D")),
+    "/?key=<XK7Q2M9PLW4ZT8RV>", "/?key=<AKIAIOSFODNN7EXAMPLE>", "/?key=<XKQZTWPLMNBVCRDS>", f"/?code=<{BASE32[:25]}>",
+    *(f"/?{name}=<XK7Q2M9PLW4ZT8RV>" for name in ("auth_code", "authorizationCode", "recovery-code", "login_code")),
+    "/?otp_code=<aB-cDeFgHiJkLmNoPq_x7>", "/?passcode=<aB-cDeFgHiJkLmNoPq_x7>",
+    "/#/access_token=<gho16C7e42F292c6912E7710c838347Ae178B4a>&refresh_token=<r7w2kq5mzx4d9>",
+    "/#/code=<SplxlOBeZQQYbYS6WxSbIA>", f"/#!/id_token=<{TOKEN}>&a=1", "/#/password=<abc>", f"/#/sig=<{TOKEN}>",
+    f"/?next=%2F%23/token%3D<{TOKEN}>%26a%3D1", f"/?next=%2F%23!/code%3D<{TOKEN}>",
+    "/?next=%2F%23%21%2Fpass%3D<hunter2>",
+    *(f"/?{name}=<482913>&a=1" for name in (
+        "token", "reset_token", "verification_code", "confirmation_code", "reset_code", "resetCode",
+        "u[verification_code]")),
+    "/?token=<4829137>"]
+# These are no secrets, but only a guess could tell them from one.
+LOST = ["/?reset_password=<success>", "/?sortKey=<BLACKFRIDAY2026SALE>", "/?code=<BLACKFRIDAY2026SALEFORALL>",
+        "/?page_token=<100000>"]
+URLS = [*ONCE_STORED, *LOST, *(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
+        *(f"/?{name}={value}" for name in ("code", "promoCode", "order[coupon_code]") for value in (
+            "BLACKFRIDAY2026SALE", "XK7Q2M9PLW4ZT8RV", "BLACKFRIDAY2026SALEFORAL", "482913", "4006381333931")),
+        "https://shop.example:8443/sale/@spring?passengers=1200&hotpot=large&code=SPRINGSALE2026ALL",
+        "/?sortKey=CREATEDATDESCENDING", "/?key=ABC123", "/?token=48291", "/?preset_code=4829", "/?author_code=4829",
+        "/?verification_code=sent", "/?auth_code=401", "/?reset_code=<aB-cDeFgHiJkLmNoPq_x7>",
+        "/#/code=SPRINGSALE2026ALL", "/#/token=ethereum", f"/#/docs/key={TOKEN}", f"/docs/key={TOKEN}",
+        f"/#/reset?token=<{TOKEN}>", f"/?next=%2F%23%2Faccess_token%3D<{TOKEN}>",
+        "https://a.example/login?password=<Summer2026>", "/?otp=<Summer2026>",
         *(f"/?a=1{mark}key=<{TOKEN}>" for mark in ("&", "#", "&amp;")),
         "/?key=<0123456789abcdef>#top", "/?key=<abcdefghABCDEFGH>", "/?code=<4/0AX4XfWh-a_b.c%2Bd~e>&scope=email",
         f"/?next=%2Flogin%3Ftoken%3D<{TOKEN}>%26page%3D2", f"see /?jwt=<{TOKEN}> and /?sig=<{TOKEN}>",
@@ -29,7 +57,7 @@ URLS = [*(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
         "/?passwordless=true", "/?passwordless=email", "/?password_reset=success", "/?show_password=1",
         "/?password=changed", "/?password=&a=1", "/?token=ethereum", "/?token=undefined", "/?token=USDC",
         *(f"/?{name}={value}" for name in ("code", "sortKey") for value in (
-            "BLACKFRIDAY2026SALE", "XK7Q2M9PLW4ZT8RV", "createdAtDescending", "summer-sale-2026", "SpringLaunch2026",
+            "createdAtDescending", "summer-sale-2026", "SpringLaunch2026",
             "blackfriday2026sale", "WELCOME-BACK-15-OFF", "Winter%20Sale%202026", "newsletter_20261127",
             "price.amountUSD.desc")),
         *(f"/?{name}=<hunter2>&a=1" for name in (
@@ -66,10 +94,36 @@ def masked(url):
     return "".join("*" * len(json.dumps(part)[1:-1]) if n % 2 else part for n, part in enumerate(parts))
 
 
+def as_sent(url):
+    return url.replace("<", "").replace(">", "")
+
+
 def test_only_long_random_values_of_listed_names_are_masked(shared):
     project = shared.project()
-    project.batch([project.event(properties={"url": url.replace("<", "").replace(">", "")}) for url in URLS])
-    assert [json.loads(row["properties"])["url"] for row in project.rows()] == [masked(url) for url in URLS]
+    project.batch([project.event(properties={"url": as_sent(url)}) for url in URLS])
+    stored = [json.loads(row["properties"])["url"] for row in project.rows()]
+    assert {url: text for url, text in zip(URLS, stored, strict=True) if text != masked(url)} == {}
+
+
+@pytest.mark.integration
+def test_the_guide_finds_the_secrets_that_were_once_stored_and_no_coupon(server):
+    guide = (ROOT / "docs/guides/mutations.md").read_text()
+    statement = guide.partition(">secrets.jsonl <<'END'\n")[2].partition("\nEND")[0]
+    harmless = ["/?code=BLACKFRIDAY2026SALE", "/?sortKey=createdAtDescending", "/?code=482913", "/?token=48291",
+                "/?preset_code=4829", *map(masked, ONCE_STORED)]
+    client = Client(server)
+    client.capture_all([{"event": "e", "distinct_id": url, "properties": {"url": as_sent(url)}}
+                        for url in ONCE_STORED + harmless])
+    server.settle(client.name)
+    found = server.cli("query", client.name, "-", input=statement, check=0).stdout
+    assert {json.loads(line)["distinct_id"] for line in found.splitlines()} == set(ONCE_STORED)
+
+
+def test_a_hash_route_is_masked_in_escaped_json(shared):
+    project = shared.project()
+    body = json.dumps(project.event(properties={"url": f"/#!/code={TOKEN}"}))
+    assert shared.post("/e", body.replace("/", r"\/").encode()).status == 200
+    assert json.loads(project.row()["properties"])["url"] == masked(f"/#!/code=<{TOKEN}>")
 
 
 def test_a_password_before_the_host_is_masked_in_escaped_json(shared):
@@ -83,7 +137,8 @@ def test_a_password_before_the_host_is_masked_in_escaped_json(shared):
 
 @pytest.mark.parametrize("letters, length, missed", [
     (string.ascii_lowercase + string.digits, 16, 20), (string.ascii_lowercase + string.digits, 32, 1),
-    (string.ascii_letters + string.digits, 16, 3), ("0123456789abcdef", 32, 0)])
+    (string.ascii_letters + string.digits, 16, 3), ("0123456789abcdef", 32, 0),
+    ("0123456789ABCDEF", 16, 0), (string.ascii_uppercase + "234567", 32, 0)])
 def test_few_random_codes_pass_for_words(shared, letters, length, missed):
     project, choices = shared.project(), random.Random(1).choices
     urls = ["/?code=" + "".join(choices(letters, k=length)) for _ in range(1000)]
