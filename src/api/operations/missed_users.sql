@@ -3,19 +3,24 @@
 
 -- Only the few given IDs go through the slower pattern, which also takes typographic quotes and other spaces.
 -- An ID that was copied from a list or a mail header is also tried without the punctuation around it. A row of a
--- table, or a name with an address, is also tried field by field.
+-- table, or a name with an address, is also tried field by field. An ID can have thousands of fields, so their
+-- rows carry its position instead of its text.
 -- name: missed users
 WITH
+  [{{IDs}}] AS given_ids,
   text -> lowerUTF8(replaceAll(replaceAll(replaceAll(text, ' ', ''), '"', ''), '\'', '')) AS plain,
   text -> arrayDistinct([text, replaceRegexpAll(text, '^(?:[<,;]|mailto:)+|[>,;]+$', '')]) AS spellings,
   wanted AS (
-    SELECT given, arrayJoin(spellings(plain(replaceRegexpAll(field, '[\\s\\p{Z}\\x{FEFF}`“”„‘’]', '')))) AS key
+    SELECT position, arrayJoin(spellings(plain(replaceRegexpAll(field, '[\\s\\p{Z}\\x{FEFF}`“”„‘’]', '')))) AS key
     FROM (
-      SELECT arrayJoin([{{IDs}}]) AS given, arrayJoin(arrayPushFront(splitByRegexp('[,;<>\\t]', given), given)) AS field)
+      SELECT position, arrayJoin(arrayDistinct(arrayPushFront(splitByRegexp('[,;<>\\t]', whole), whole))) AS field
+      FROM (SELECT arrayJoin(arrayEnumerate(given_ids)) AS position, given_ids[position] AS whole))
     WHERE key != ''),
   remaining AS ({{remaining users}})
 SELECT DISTINCT {{columns}} FROM (
-  SELECT DISTINCT given, id FROM wanted JOIN remaining USING key WHERE id != given ORDER BY given, id LIMIT 10 BY given)
+  SELECT DISTINCT given_ids[position] AS given, id
+  FROM (SELECT DISTINCT position, id FROM wanted JOIN remaining USING key ORDER BY position, id LIMIT 11 BY position)
+  WHERE id != given ORDER BY given, id LIMIT 10 BY given)
 SETTINGS final = 0, {{no JIT}}
 
 -- name: in events

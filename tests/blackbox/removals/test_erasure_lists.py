@@ -1,9 +1,11 @@
 """Erasing lists of users on the embedded engine: what it costs, and IDs that miss their user."""
+import collections
 import json
+import pathlib
 import re
 
 import pytest
-from capture_world import Far
+from capture_world import Far, children, program
 from conftest import tallyman
 from mutation_client import TABLE
 from person_client import event, identify
@@ -37,6 +39,23 @@ def test_an_id_that_resembles_a_remaining_user_exits_with_4(client):
     for ordinary in ["bob", "bob-phone"], ["bob"], ["bob@example.org"], ["never seen"], ["Lee, Ann"], ["U42", "u42"]:
         assert "remains" not in erase(client, *ordinary).stderr
     assert client.users() == ["Only Events"]
+
+
+def test_ids_with_thousands_of_fields_take_little_memory(client):
+    client.send(*(event(f"{n:x}") for n in range(3000)))
+    client.settle()
+    rows = [",".join(f"{n:x}" for n in range(first, first + 4000)) for first in range(15)]
+    [engine] = [pid for pid in children(client.server.process.pid) if program(pid) == "tallyman-engine"]
+
+    def peak_mib():
+        return int(re.search(r"VmHWM:\s+(\d+)", pathlib.Path(f"/proc/{engine}/status").read_text())[1]) >> 10
+
+    for row in rows:
+        client.wait(client.start(row))
+    before = peak_mib()
+    missed = client.call("find-missed-users", "missed-users", 200, {"users": rows})["missed"]
+    assert collections.Counter(each["user"] for each in missed) == dict.fromkeys(rows, 10)
+    assert peak_mib() - before < 100
 
 
 def test_a_repeat_exits_with_0_only_if_the_id_was_a_user(client):
