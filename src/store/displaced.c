@@ -44,6 +44,8 @@ static void rescue(struct store *s)
         bytes = 0; /* the copy finds out for itself */
     }
     bool saved = rescue_save(&file, (uint64_t)bytes, write_copy, s, cause, sizeof cause);
+    /* The rescued file now stops the start, until the operator has chosen between the two. */
+    (void)!queue_mark_remove(s->data, nullptr);
     s->rescue = saved ? RESCUE_SAVED : RESCUE_FAILED;
     if (s->poisoned) {
         (void)snprintf(s->cause, sizeof s->cause, "%s", cause);

@@ -7,7 +7,8 @@
  * cache: after a failed sync the kernel may show bytes that the disk does not hold, and recovery
  * must not believe them (RELIABILITY R6).
  *
- * What stops the start: anything that cannot be read, a newer or foreign schema, no space. */
+ * What stops the start: anything that cannot be read, a newer or foreign schema, a database that is
+ * older than its mark, no space. */
 #include "store/store.h"
 
 #include <errno.h>
@@ -167,6 +168,9 @@ static int open_database(struct store *s, const char *path, struct err *e)
     if (r == 0) {
         /* Before anything is written: a file that is refused stays as it was. */
         r = schema_check(s->db, &s->schema_version, e);
+    }
+    if (r == 0) {
+        r = queue_mark_open(s, e);
     }
     if (r == 0) {
         r = use_wal(s->db, &s->options, e);
@@ -360,6 +364,7 @@ int store_close(struct store *s, struct err *e)
         ensure(TAILQ_EMPTY(&s->waiting[i]));
     }
     store_check_files_at_close(s);
+    queue_mark_save(s);
     /* A poisoned store is left as it is: a restart looks at the disk. But it would not find a
      * deleted WAL, and would apply this one to a database that has replaced ours. */
     if (!s->poisoned || s->displaced) {
@@ -434,6 +439,7 @@ void store_tick(struct store *s)
             s->account.committed.quarantined = sums.quarantined;
         }
         quarantine_report_damaged(s);
+        queue_mark_save(s);
         shrink_tick(s);
         turn_log_tick(s);
     } else if (s->displaced && s->wal_frames > 0) {

@@ -153,6 +153,7 @@ static int run_job(struct store *s, struct store_job *job, struct err *turn_why)
     account_job_begin(s);
     receipts_job_begin(s);
     s->in_job = true;
+    int64_t changes_before = sqlite3_total_changes64(s->db);
     code = job->run(job, s, why);
     ensure(code <= 0 || code == STORE_AGAIN);
     if (code >= 0 && sqlite3_get_autocommit(s->db) == 0) {
@@ -169,6 +170,8 @@ static int run_job(struct store *s, struct store_job *job, struct err *turn_why)
         turn_why->code = code;
         return code;
     }
+    s->mark.is_due |= code >= 0 && job->weight != STORE_BACKGROUND &&
+                      sqlite3_total_changes64(s->db) != changes_before;
     job->code = code;
     why->code = code < 0 ? code : 0;
     r = code < 0 ? undo_job(s, turn_why) : db_run(s->st[ST_RELEASE], "end a job", turn_why);
@@ -205,6 +208,7 @@ static int seal(struct store *s, struct err *e)
         db_bind_int(s->st[ST_NEXT_ID], 1, s->next_id);
         r = db_run(s->st[ST_NEXT_ID], "store the next event id", e);
     }
+    r = r != 0 ? r : queue_mark_count(s, e);
     return r != 0 ? r : turn_log_submit(s, e);
 }
 
@@ -220,6 +224,7 @@ static int commit(struct store *s, struct err *e)
         return err_set(e, ERR_STORE_POISONED, "%s", s->cause);
     }
     s->next_id_stored = s->next_id;
+    s->mark.commits += s->mark.is_due;
     account_turn_keep(s);
     receipts_turn_keep(s);
     if (sqlite3_total_changes64(s->db) != s->turn.changes_before ||
@@ -385,6 +390,7 @@ bool store_turn(struct store *s)
     TAILQ_INIT(&s->turn.ran);
     s->turn.count = 0;
     s->turn.changes_before = sqlite3_total_changes64(s->db);
+    s->mark.is_due = false;
     receipts_turn_begin(s);
     account_turn_begin(s);
     r = db_run(s->st[ST_BEGIN], "begin a transaction", &why);

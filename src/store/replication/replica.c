@@ -12,6 +12,7 @@
 
 #include "os/file.h"
 #include "os/os.h"
+#include "store/queue_mark.h"
 #include "store/replication/patchset.h"
 #include "store/schema.h"
 
@@ -181,6 +182,7 @@ int replica_install(struct replica *r, const char *name, struct err *e)
 
     replica_close(r);
     code = code != 0 ? code : schema_check(db, &r->version, e);
+    code = code != 0 ? code : queue_mark_remove(r->data, e);
     for (size_t i = 0; code == 0 && i < sizeof old / sizeof *old; i++) {
         code = os_remove_in(r->data, old[i], e);
     }

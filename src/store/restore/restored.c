@@ -9,6 +9,7 @@
 
 #include "os/os.h"
 #include "store/projects/console_sessions.h"
+#include "store/queue_mark.h"
 #include "store/replication/node_state.h"
 #include "store/restore/fence.h"
 #include "store/restore/review.h"
@@ -90,6 +91,7 @@ int store_commit_restored(const char *data, int64_t *pending_mutations, struct e
         return r == -ENOENT ? 0 : err_os(e, r, "stat", path);
     }
     r = remove_journals(data, e);
+    r = r != 0 ? r : queue_mark_remove(data, e); /* also of an interrupted restore */
     r = r != 0 ? r : db_open(path, SQLITE_OPEN_READWRITE, 1024, &db, e);
     if (r == 0) {
         /* Closing then removes the write-ahead log. */

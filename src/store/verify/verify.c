@@ -27,6 +27,7 @@
 #include "base/thread.h"
 #include "os/os.h"
 #include "store/db.h"
+#include "store/queue_mark.h"
 #include "store/replication/node_state.h"
 #include "store/schema.h"
 #include "store/verify/verify_internal.h"
@@ -344,6 +345,19 @@ static int make_schema(struct sqlite3 *db, struct err *e)
     return schema_open(db, &version, e);
 }
 
+/* The mark is read first, so a running server cannot move it past the commits that are read. */
+static int check_mark(struct verify_run *v)
+{
+    int64_t mark = queue_mark_read(v->check_ctx), commits;
+    uint64_t violations = v->result->violations;
+    int r = verify_number(v, QUEUE_MARK_SQL, &commits);
+
+    if (r == 0 && v->result->violations == violations && commits < mark) {
+        verify_tell(v, VERIFY_KIND_DAMAGE, QUEUE_MARK_OLDER_TEXT);
+    }
+    return r;
+}
+
 /* An older version has no example: its tables are in the newest one as they were, and a start
  * brings them forward. */
 static int check_all(struct verify_run *v)
@@ -359,7 +373,8 @@ static int check_all(struct verify_run *v)
     if (r != 0 || v->kinds[VERIFY_KIND_SCHEMA] > 0) {
         return r;
     }
-    r = verify_rows(v);
+    r = check_mark(v);
+    r = r == 0 ? verify_rows(v) : r;
     return r == 0 ? verify_counters(v) : r;
 }
 
@@ -522,5 +537,6 @@ int verify_database(const char *data, const char *name, int (*check)(struct veri
 int store_verify(const char *data, void (*found)(void *ctx, const char *text), void *ctx,
                  struct store_verify_result *out, struct err *e)
 {
-    return verify_database(data, STORE_FILE, check_all, NULL, found, ctx, out, e);
+    return verify_database(data, STORE_FILE, check_all, (void *)(uintptr_t)data, found, ctx, out,
+                           e);
 }

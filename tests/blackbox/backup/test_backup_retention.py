@@ -51,6 +51,7 @@ def test_a_refusal_stands_after_new_events_have_made_up_the_count(server, place,
     server.stop()
     server.cli("backup", place, check=0)
     (server.data / "tallyman.sqlite").write_bytes(older)
+    (server.data / "queue-mark").unlink()
     server.start()
     assert "lacks captured events" in server.cli("backup", place, check=1).stderr
     client.capture_all([{"event": "e"}] * 3)
@@ -188,6 +189,7 @@ def test_a_lower_keep_removes_nothing_after_a_loss(full, lost):
     server.stop()
     if lost == "events":
         (server.data / "tallyman.sqlite").write_bytes(older)
+        (server.data / "queue-mark").unlink()
     else:
         shutil.copy(place / "tree-000001/journal/tail.ndjson", server.data / "journal")
     server.start()  # the padding now hides that the history is shorter

@@ -307,6 +307,7 @@ static inline void kit_remove_dir(struct kit *k)
         snprintf(path, sizeof path, "%s/" STORE_FILE "%s", k->dir, names[i]);
         unlink(path);
     }
+    assert_int_equal(queue_mark_remove(k->dir, NULL), 0);
     assert_int_equal(rmdir(k->dir), 0);
 }
 

@@ -263,7 +263,7 @@ static void test_backfill(void **state)
     kit_check(&k);
     kit_close(&k);
     make_file(&k, "DELETE FROM delivery_ready; DELETE FROM project_counters;"
-                  "DELETE FROM meta");
+                  "DELETE FROM meta WHERE name = 'next_event_id'");
     kit_open(&k);
     kit_check(&k);
     assert_int_equal(kit_number(&k, "SELECT count(*) FROM delivery_ready"), 27);
@@ -276,9 +276,9 @@ static void test_backfill(void **state)
     assert_true(r.event_id > last);
     kit_close(&k);
     /* An id that would be given again is damage, not something to mend. */
-    make_file(&k, "UPDATE meta SET value = 10");
+    make_file(&k, "UPDATE meta SET value = 10 WHERE name = 'next_event_id'");
     assert_int_equal(store_open(k.dir, &k.options, &s, &k.e), ERR_CORRUPT);
-    make_file(&k, "UPDATE meta SET value = 1000");
+    make_file(&k, "UPDATE meta SET value = 1000 WHERE name = 'next_event_id'");
     kit_open(&k);
     kit_end(&k);
     (void)state;

@@ -488,6 +488,8 @@ static void end_paused(void *ctx, int r)
 #define ACTIVE "SELECT min(project), nullif(max(project)"
 /* Without this list, stopped projects get a new daily allowance; the log says so. */
 #define STOPPED "reserve/stopped"
+/* A mark that cannot be read stops nothing, and one that cannot be written only lags. */
+#define MARK "/" QUEUE_MARK_FILE
 
 #define SWEEP(ops) sweep(ops, sizeof(ops) / sizeof *(ops))
 static void sweep(const struct told_op *ops, size_t n)
@@ -504,7 +506,7 @@ static void test_opening(void **state)
          begin_nothing,
          run_open,
          end_empty,
-         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED},
+         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED, MARK},
          false,
          0,
          2},
@@ -512,7 +514,7 @@ static void test_opening(void **state)
          begin_file,
          run_open,
          end_same,
-         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED},
+         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED, MARK},
          false,
          0,
          2},
@@ -548,7 +550,7 @@ static void test_going_forward(void **state)
         "DELETE FROM delivery_ready; DELETE FROM project_counters",
     };
     const struct told_op op = {
-        "bring forward", begin_file, run_open, end_same, {QUIET, FILTER, GAUGES, ACTIVE, STOPPED},
+        "bring forward", begin_file, run_open, end_same, {QUIET, FILTER, GAUGES, ACTIVE, STOPPED, MARK},
         false,           0,          2};
     (void)state;
     for (size_t i = 0; i < sizeof older / sizeof *older; i++) {
@@ -579,7 +581,7 @@ static void test_jobs(void **state)
          begin_open,
          run_own_merge,
          end_same,
-         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED},
+         {QUIET, FILTER, GAUGES, ACTIVE, STOPPED, MARK},
          false,
          0,
          6},
@@ -594,8 +596,8 @@ static void test_reading(void **state)
     const struct told_op ops[] = {
         {"select", begin_open, run_select, end_same, {QUIET}, false, 0, 0},
         {"status", begin_open, run_status, end_same, {QUIET}, false, 0, 0},
-        {"verify beside", begin_open, run_verify, end_same, {QUIET, "ROLLBACK"}, true, 0, 0},
-        {"verify", begin_file, run_verify, end_same, {QUIET, "ROLLBACK"}, true, 0, 0},
+        {"verify beside", begin_open, run_verify, end_same, {QUIET, "ROLLBACK", MARK}, true, 0, 0},
+        {"verify", begin_file, run_verify, end_same, {QUIET, "ROLLBACK", MARK}, true, 0, 0},
         {"copy beside", begin_open, run_copy, end_copy, {QUIET, "ROLLBACK"}, true, 0, 0},
         {"copy", begin_file, run_copy, end_copy, {QUIET, "ROLLBACK"}, true, 0, 0},
     };
