@@ -42,6 +42,11 @@ standalone('back button: a restored page is a view, unless the site records its 
     assert.deepEqual(views.map((view) => [view.$pathname, view.$geoip_country_code]),
       expected.map((path) => [`/${name}/${path}`, 'IN']))
     assert.deepEqual(Object.keys(views.at(-1)).filter((key) => key.startsWith('$prev_pageview_')), [], 'each view is measured once')
+    if (name === 'script') {
+      // One on arrival would add the time on the other page to the first view.
+      const leaves = await stored('$pageleave', 2)
+      assert.deepEqual(leaves.map((leave) => leave.$pathname), ['/script/list', '/script/item'])
+    }
     await page.close()
   }
   await browser.close()

@@ -211,6 +211,16 @@ const PLAN = {
     views: ['', 'next'],
     events: ['$create_alias', '$identify', 'signup'],
   },
+  // A form has given consent, and the next page says so before the script starts.
+  consent: {
+    head: (tag) => inline(`if (location.pathname.endsWith('next')) ${push('remember', true)}`) + tag,
+    async run({ act, click }) {
+      await click('next', 'next?q=private')
+      await act(push('remember', false))
+    },
+    views: ['', 'next'],
+    events: ['$create_alias'],
+  },
   // Firefox drops many of the requests that a page sends while its tab closes.
   closing: {
     async run({ act }) {
@@ -276,6 +286,51 @@ for (const [browserName, start] of Object.entries(BROWSERS)) {
       AND person_id IN (SELECT person_id FROM persons WHERE JSONExtractString(properties, 'plan') = 'pro')`, 'shop'), [{ views: 2 }])
     assert.equal(await server.cli('rejected', 'shop', '--json'), '')
     assert.deepEqual((await server.api('/api/v1/status')).problems, [])
+    await server.stop()
+  }, { pool: 'browser' })
+}
+
+for (const [browserName, start] of Object.entries(BROWSERS)) {
+  standalone(`site script: in ${browserName}, a sign-out replaces only a cookie that a user has had`, async (world) => {
+    const { server, token, stored, app, url } = await startShop(world, `sign-out-${browserName}`)
+    app.get('/:page', ({ params: { page } }, res) =>
+      res.send(`<!doctype html>${inline(push('identify', page.startsWith('account') ? 'ann' : null))}${siteTag(server.url, token)}`))
+    const browser = await start(world)
+    const tab = await browser.newTab()
+    const { act, read } = actionsOf(tab)
+    const open = (page) => act(`location.href = '${page}'`, page)
+    const route = (page) => act(`history.pushState(null, '', '${page}')`)
+    const cookie = async () => (await read('document.cookie')).split('=')[1]
+    const OLD = '0194a1b2-c3d4-7e5f-8a6b-000000000001' // 0.12.0 marks no cookie
+
+    await tab.goto(`${url}/daily`)
+    await open('account-daily')
+    await act(push('identify', null))
+    await route('daily-again')
+    await act(`document.cookie = 'tallyman_id=${OLD};domain=127.0.0.1'`)
+    await open('anonymous')
+    assert.equal(await cookie(), OLD)
+    await open('account')
+    assert.equal(await cookie(), `${OLD}.`)
+    await open('loading')
+    await act(push('identify', 'ann'))
+    assert.equal(await cookie(), `${OLD}.`)
+    await open('goodbye')
+    const fresh = await cookie()
+    assert.match(fresh, /^[\w-]{36}$/)
+    await act('Date.now = ((now) => () => now() + 5001)(Date.now)')
+    await route('later')
+    await open('stranger')
+    assert.equal(await cookie(), fresh)
+
+    const viewsIn = (all) => all.filter(({ event }) => event === '$pageview')
+    const views = viewsIn(await stored('all views', (all) => viewsIn(all).length === 9))
+    const day = views[0].anonymous_id
+    assert.deepEqual(Object.fromEntries(views.map((view) => [view.$pathname.slice(1), view.distinct_id])), {
+      daily: day, 'account-daily': 'ann', 'daily-again': day, anonymous: OLD, account: 'ann', loading: OLD, goodbye: OLD, later: fresh, stranger: fresh,
+    })
+    assert.notEqual(fresh, OLD)
+    await browser.close()
     await server.stop()
   }, { pool: 'browser' })
 }

@@ -1,36 +1,63 @@
 /* This is no minifier. It relies on the rules at the top of site_script.js. */
 #include "events/ingest/site_script.h"
 
+#include <ctype.h>
+
 #include "base/ensure.h"
 
 __asm__(".pushsection .rodata\n.globl site_script_source\nsite_script_source:\n"
         ".incbin \"src/events/ingest/site_script.js\"\n.byte 0\n.popsection");
 extern const char site_script_source[];
 
+static bool is_word_byte(char c)
+{
+    return isalnum((unsigned char)c) || c == '_' || c == '$';
+}
+
+/* Appends a piece of a line. It keeps a space only in single quotes or between two words. */
+static void put_code(struct buf *out, struct slice code)
+{
+    bool quoted = false, after_space = true;
+
+    for (size_t i = 0; i < code.len; i++) {
+        char c = code.ptr[i];
+
+        if (c == ' ' && !quoted) {
+            after_space = true;
+            continue;
+        }
+        if (after_space && out->len != 0 && is_word_byte(out->ptr[out->len - 1]) &&
+            is_word_byte(c)) {
+            buf_put_char(out, ' ');
+        }
+        buf_put_char(out, c);
+        after_space = false;
+        quoted ^= c == '\'';
+    }
+    ensure(!quoted);
+}
+
 static void put_without_types(struct buf *out, struct slice line)
 {
     for (const char *open; (open = memmem(line.ptr, line.len, "/**", 3)) != nullptr;) {
-        buf_put(out, line.ptr, (size_t)(open - line.ptr));
+        put_code(out, slice_of(line.ptr, (size_t)(open - line.ptr)));
         line = slice_from(line, (size_t)(open - line.ptr));
         const char *close = memmem(line.ptr, line.len, "*/", 2);
 
         ensure(close != nullptr);
-        line = slice_trim(slice_from(line, (size_t)(close - line.ptr) + 2));
+        line = slice_from(line, (size_t)(close - line.ptr) + 2);
     }
-    buf_put_slice(out, line);
+    put_code(out, line);
 }
 
 int site_script_put(struct buf *out, struct err *e)
 {
     for (const char *rest = site_script_source; *rest != '\0';) {
-        size_t length = strcspn(rest, "\n"), before = out->len;
+        size_t length = strcspn(rest, "\n");
         struct slice line = slice_trim(slice_of(rest, length));
 
         if (!slice_starts(line, SLICE("//"))) {
             put_without_types(out, line);
-        }
-        if (out->len > before) {
-            buf_put_char(out, '\n');
         }
         rest += length + (rest[length] == '\n');
     }
