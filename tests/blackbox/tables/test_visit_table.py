@@ -228,7 +228,8 @@ def test_a_sign_in_rebuilds_only_the_days_of_its_ids(server):
     assert site.parts()["2025-03-27"] == before["2025-03-27"]  # newer days are rebuilt first
 
 
-def test_a_deleted_person_s_ids_count_apart_again(server):
+@pytest.mark.parametrize("returns", [False, True])
+def test_a_deleted_person_s_ids_count_apart_again(server, returns):
     site = server.sites.pop()
     site.send(view("phone", "03-25T10:00"), view("laptop", "03-25T11:00"), view("bob", "03-27T10:00"),
               *(view("ann", "04-05T10:00", event="$identify", **{"$anon_distinct_id": device})
@@ -238,6 +239,8 @@ def test_a_deleted_person_s_ids_count_apart_again(server):
     person = site.sql(f"SELECT any(person_id) FROM tallyman.person_ids_v1 FINAL WHERE project = '{site.name}'"
                       " AND distinct_id = 'ann'")
     assert site.request("DELETE", f"/api/v1/projects/{site.name}/persons/{person}").status == 202
+    if returns:  # as the same person_id, before the next survey
+        site.send(view("ann", "04-05T11:00", event="$identify", **{"$anon_distinct_id": "tablet"}))
     wait_for(lambda: site.approximate()["current"]["visitors"] == 3)
     site.check()
     assert site.parts()["2025-03-27"] == before["2025-03-27"]

@@ -137,12 +137,22 @@ INNER JOIN (SELECT day, any(links_version) AS built_version {{own rows}} GROUP B
 WHERE linked_version > built_version
 GROUP BY day
 
--- A removed link no longer has its ID, so its days are found by the person that was deleted.
+-- A removed link no longer has its ID, so its days are found by the person. A user who returns gets the same person_id
+-- again, so the sign of a deletion is that none of the person's links is as old as the row.
 -- name: rows of deleted persons
 WITH (SELECT 1 + intDiv(count(), 200000) {{own links}}) AS share
-SELECT day, share * count() AS relinked {{own rows}} AND who IN (
-  SELECT cityHash64(person_id) AS person FROM tallyman.persons_v1 WHERE project = {{project}} AND person % share = 0
-  GROUP BY person HAVING argMax(is_deleted, version))
+SELECT day, share * count() AS relinked
+FROM (SELECT day, who, links_version {{own rows}} AND who % share = 0) AS built
+INNER JOIN (
+  SELECT who, min(linked_version) AS oldest_version
+  FROM (
+    SELECT cityHash64(person_id) AS who, version AS linked_version
+    FROM tallyman.person_ids_v1 FINAL WHERE project = {{project}} AND is_deleted = 0 AND who % share = 0
+    UNION ALL
+    SELECT cityHash64(person_id) AS who, bitNot(toUInt64(0)) AS linked_version
+    FROM tallyman.persons_v1 WHERE project = {{project}} AND who % share = 0)
+  GROUP BY who) AS linked USING (who)
+WHERE oldest_version > links_version
 GROUP BY day
 
 -- Before 26.7, a restart can load a replaced part again. Its day is then `mixed`, also once the parts have merged.
