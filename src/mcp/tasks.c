@@ -33,7 +33,8 @@ static const struct task tasks[] = {
      .operation = "get-retention", "cohorts"},
     {"tallyman_person", "Find a person",
      "Find persons by id, email or name, with their profiles and ids. For a person's events, "
-     "select from person_events by person_id with tallyman_sql.",
+     "select from person_events by person_id with tallyman_sql. Leave out distinct IDs that begin "
+     "with cookieless_, whose events may be someone else's.",
      .operation = "search-persons", "persons"},
     {"tallyman_problems", "List the server's problems",
      "List the conditions that need operator action, each with its cause and remedy.", "get-status",

@@ -77,22 +77,36 @@ export function setupTests() {
     await shows(rows.locator('td'), ['/pricing', '2', '(exit)', '1', '/docs', '1']);
   });
 
-  test('setup: a person’s page has only the visits of a daily ID in which they signed in', async () => {
+  test('setup: a daily ID’s events are on its own page, which names nobody, and a cookie is anonymous', async () => {
     const DAILY = '$posthog_cookieless';
+    const [cookie, user] = ['0194a1b2-c3d4-7e5f-8a6b-000000000001', 'f194a1b2-c3d4-7e5f-8a6b-000000000002'];
     const step = (minutes, event, user, properties) => ({
       event, distinct_id: user, timestamp: new Date(Date.now() - 60000 * minutes),
       properties: { $cookieless_mode: 'device', $ip: '203.0.113.1', $host: 'atlas.example', $raw_user_agent: 'Browser', ...properties },
     });
     await send([step(200, '$pageview', DAILY, { $pathname: '/someone-else' }), step(20, '$pageview', DAILY, { $pathname: '/before' }),
-      step(10, '$identify', 'ann', { $anon_distinct_id: DAILY }), step(9, '$pageview', 'ann', { $pathname: '/account' })]);
+      step(10, '$identify', 'ann', { $anon_distinct_id: DAILY }), step(9, '$pageview', 'ann', { $pathname: '/account' }),
+      step(8, '$create_alias', cookie, { alias: DAILY, $ip: '203.0.113.2' }),
+      step(7, '$identify', user, { $anon_distinct_id: DAILY, $ip: '203.0.113.3' })]);
     await server.cli('wait');
     await open('projects/atlas/persons?id=ann');
-    await see('1. This page has only their visits with a sign-in.');
-    await see('/before');
-    const entries = await page.locator('.session li').allTextContents();
-    assert.deepEqual(entries.map((text) => text.includes('matched by address and browser')), [false, false, true]);
-    assert.doesNotMatch(await page.locator('main').textContent(), /someone-else|cookieless_/);
+    await see('1. Reports count their events for this person.');
+    await shows(page.locator('.session button'), ['Viewed /account', 'Identified as ann']);
+    await shows(page.locator('.stats .card:nth-child(-n+2) .value'), ['2', '1']);
+    assert.doesNotMatch(await page.locator('main').textContent(), /cookieless_/);
     await audit('daily-ids');
+
+    const { distinct_ids: [, day] } = await server.api('/api/v1/projects/atlas/persons?distinct_id=ann');
+    await open(`projects/atlas/persons?id=${day}`);
+    await shows(page.locator('.session button'), ['Viewed /before', 'Viewed /someone-else']);
+    assert.doesNotMatch(await page.locator('main').textContent(), /\bann\b|Erase/);
+
+    for (const [id, kind] of [[cookie, 'Anonymous'], [user, 'Identified']]) {
+      await open(`projects/atlas/persons?search=${id}`);
+      await shows(rows.locator('.badge'), [kind]);
+      await rows.getByRole('link', { name: id }).click();
+      await shows(page.locator('h2.name, h2.name + .badge'), [id, kind]);
+    }
   });
 
   test('setup: an email address stays on one line in the list of persons', async () => {

@@ -1,8 +1,11 @@
 /* Searches and lists persons. This runs in ClickHouse, because it reads every profile of the
  * project. */
+#include "api/operations/persons.h"
 #include "api/reports/analysis.h"
 #include "events/clickhouse/statement.h"
+#include "events/ingest/identity.h"
 #include "events/schema/derived.h"
+#include "store/persons/person_reader.h"
 
 #define CURSOR_DIGITS 39 /* of an Int128 */
 
@@ -74,13 +77,15 @@ static int list_persons(struct call *call, struct err *e)
     return r;
 }
 
-static int put_person(struct call *call, struct slice row, struct err *e)
+/* Leaves the object open, for the optional fields. */
+static int put_columns(struct call *call, struct slice row, struct err *e)
 {
     struct json_iter columns = json_iter_object(row);
     int r = 0;
 
     jw_object(call->out, NULL);
-    for (const struct field *f = call->op->output->members; r == 0 && f->name != NULL; f++) {
+    for (const struct field *f = call->op->output->members;
+         r == 0 && f->name != NULL && !f->optional; f++) {
         struct slice name, value;
 
         if (!json_next_member(&columns, &name, &value)) {
@@ -89,7 +94,6 @@ static int put_person(struct call *call, struct slice row, struct err *e)
         r = f->type == FIELD_OBJECT ? call_unescape(call, value, &value, e) : 0;
         jw_raw(call->out, f->name, value);
     }
-    jw_end_object(call->out);
     return r;
 }
 
@@ -100,30 +104,58 @@ static int send_persons(struct call *call, struct err *e)
 
     jw_array(call->out, "persons");
     for (struct slice row; r == 0 && json_next_element(&rows, &row);) {
-        r = put_person(call, row, e);
+        r = put_columns(call, row, e);
+        jw_end_object(call->out);
     }
     jw_end_array(call->out);
     analysis_put_delivery(call);
     return r;
 }
 
-static int send_page(struct call *call, struct err *e)
+/* Only SQLite knows whether a person has signed in. */
+static int put_listed(struct call *call, struct person_reader *person, struct slice row,
+                      struct err *e)
 {
+    char text[UUID_TEXT_LEN + 1];
+    struct uuid uuid;
+
+    if (!json_member_text(row, SLICE("person_id"), text, sizeof text) ||
+        !identity_parse(slice_cstr(text), &uuid)) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an unexpected row");
+    }
+    int r = person_reader_find(person, &uuid, e);
+
+    r = r != 0 ? r : put_columns(call, row, e);
+    if (r == 0 && person->alias_only) {
+        jw_bool(call->out, "alias_only", true);
+    }
+    jw_end_object(call->out);
+    return r;
+}
+
+static int put_page(struct call *call, struct err *e)
+{
+    static const char *const no_properties[] = {nullptr};
     struct json_iter rows = analysis_rows(call);
     char cursor[CURSOR_DIGITS + 1];
-    int r = 0;
+    struct person_reader person = {};
+    struct store_reader *reader;
+    int r = call_reader(call, &reader, e);
 
+    r = r != 0
+            ? r
+            : person_reader_open(&person, store_reader_db(reader), call->project, no_properties, e);
     analysis_put_delivery(call);
     jw_array(call->out, "persons");
     for (struct slice row; r == 0 && json_next_element(&rows, &row);) {
         if (!json_member_text(row, SLICE("cursor"), cursor, sizeof cursor)) {
-            return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned a row without a cursor");
-        }
-        if (call_page_add_key(call, slice_cstr(cursor))) {
-            r = put_person(call, row, e);
+            r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned a row without a cursor");
+        } else if (call_page_add_key(call, slice_cstr(cursor))) {
+            r = put_listed(call, &person, row, e);
         }
     }
     call_page_end(call);
+    person_reader_close(&person);
     return r;
 }
 
@@ -140,7 +172,10 @@ static int send_page(struct call *call, struct err *e)
 
 static const struct field person[] = {PERSON_FIELDS, {0}};
 static const struct field listed_person[] = {
-    PERSON_FIELDS, FIELD(TIME, "last_seen", "The time of the latest event", .nullable = true), {0}};
+    PERSON_FIELDS,
+    FIELD(TIME, "last_seen", "The time of the latest event", .nullable = true),
+    ALIAS_ONLY_FIELD,
+    {0}};
 
 const struct operation person_search_operations[] = {
     // clang-format off
@@ -170,6 +205,6 @@ const struct operation person_search_operations[] = {
                            .max = CURSOR_DIGITS, .optional = true)),
      .output = FIELDS(FIELD(OBJECTS, "persons", "One page", .members = listed_person),
                       DELIVERY_FIELD, NEXT_AFTER_FIELD(TEXT)),
-     .prepare = list_persons, .reply = send_page},
+     .prepare = list_persons, .work = put_page},
     // clang-format on
     {0}};

@@ -27,7 +27,8 @@ SELECT person_id, distinct_id FROM person_distinct_ids
 {{stored IDs}} UNION ALL (SELECT person_id, distinct_id FROM person_events WHERE distinct_id = needle LIMIT 1)
 
 -- name: first IDs
-arraySlice(arraySort(id -> (match(id, {{device pattern}}), id), groupUniqArray(distinct_id)), 1, 10) AS distinct_ids
+arraySlice(arraySort(id -> (startsWith(id, {{daily prefix}}), match(id, {{device pattern}}), id), groupUniqArray(distinct_id)), 1, 10)
+  AS distinct_ids
 
 -- name: person columns
 person_id, multiIf(({{details}} AS shown).1 != '', shown.1, shown.2 != '', shown.2, shown.3) AS email,

@@ -1,30 +1,63 @@
-/* One person's sessions with their sources, by which the console groups a timeline. */
+/* One person's totals, and their sessions with sources, by which the console groups a timeline. */
 #include "api/reports/analysis.h"
 #include "events/clickhouse/statement.h"
 #include "events/schema/derived.h"
 
 SQL_FILE(person_sessions_sql, "src/api/operations/person_sessions.sql");
 
-static int query_sessions(struct call *call, struct err *e)
+/* Runs `statement` with the input distinct_id, and with `values`. */
+static int run(struct call *call, const char *statement, const struct sql_value *values,
+               struct err *e)
 {
-    struct buf user = {0}, from = {0}, to = {0}, limit = {0}, sql = {0};
-    const struct sql_value *values = SQL_VALUES({"user", .text = &user}, {"from", .text = &from},
-                                                {"to", .text = &to}, {"limit", .text = &limit});
+    struct buf user = {}, sql = {};
+    const struct sql_scope shared = {nullptr, SQL_VALUES({"user", .text = &user}),
+                                     &derived_from_json};
 
     statement_put_string(&user, call_input(call, "distinct_id")->text);
-    statement_put_string(&from, call_input(call, "from")->text);
-    statement_put_string(&to, call_input(call, "to")->text);
-    buf_printf(&limit, "%lld", (long long)call_input(call, "limit")->number);
-    sql_expand(&sql, "{{sessions of the person}}",
-               &(struct sql_scope){person_sessions_sql, values, &derived_from_json});
+    sql_expand(&sql, statement, &(struct sql_scope){person_sessions_sql, values, &shared});
     struct slice kept = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
     buf_free(&user);
-    buf_free(&from);
-    buf_free(&to);
-    buf_free(&limit);
     buf_free(&sql);
     return kept.ptr != NULL ? call_query(call, kept, e)
                             : err_set(e, ERR_NO_MEMORY, "out of memory for the query");
+}
+
+static int query_sessions(struct call *call, struct err *e)
+{
+    struct buf from = {0}, to = {0}, limit = {0};
+
+    statement_put_string(&from, call_input(call, "from")->text);
+    statement_put_string(&to, call_input(call, "to")->text);
+    buf_printf(&limit, "%lld", (long long)call_input(call, "limit")->number);
+    int r =
+        run(call, "{{sessions of the person}}",
+            SQL_VALUES({"from", .text = &from}, {"to", .text = &to}, {"limit", .text = &limit}), e);
+    buf_free(&from);
+    buf_free(&to);
+    buf_free(&limit);
+    return r;
+}
+
+static int query_activity(struct call *call, struct err *e)
+{
+    return run(call, "{{activity of the person}}",
+               SQL_VALUES({"rows", .sql = "own"}, {"times of rows", .sql = "own"},
+                          {"stream", .sql = "stream"}),
+               e);
+}
+
+static int send_activity(struct call *call, struct err *e)
+{
+    struct json_iter rows = analysis_rows(call);
+    struct slice row;
+
+    if (!json_next_element(&rows, &row)) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned no row");
+    }
+    analysis_put_columns(call->out, call->op->output, row,
+                         COLUMNS("event_count", "session_count", "first_seen", "last_seen"));
+    analysis_put_delivery(call);
+    return 0;
 }
 
 static const struct field session[] = {
@@ -59,13 +92,28 @@ static int send_sessions(struct call *call, struct err *e)
     return 0;
 }
 
+// clang-format off
+#define USER_FIELD                                                                                \
+    QUERY_FIELD(TEXT, "distinct_id", "Any of the person's distinct IDs. Their daily IDs' events " \
+                "are left out, and a daily ID selects only its own", .max = ANALYSIS_TEXT_BYTES)
+// clang-format on
+
 const struct operation person_sessions_operations[] = {
     // clang-format off
+    {.id = "get-person-activity", .summary = "Count a person's events and sessions",
+     .method = HTTP_GET, .path = PROJECT_PATH "/persons/activity", .status = 200,
+     .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ, .effect = EFFECT_READ,
+     .input = FIELDS(USER_FIELD),
+     .output = FIELDS(FIELD(INT, "event_count", "The number of the person's events"),
+                      FIELD(INT, "session_count", "The number of sessions that they form"),
+                      FIELD(TIME, "first_seen", "The time of the first event", .nullable = true),
+                      FIELD(TIME, "last_seen", "The time of the last event", .nullable = true),
+                      DELIVERY_FIELD),
+     .prepare = query_activity, .reply = send_activity},
     {.id = "get-person-sessions", .summary = "Show a person's sessions in a period, with sources",
      .method = HTTP_GET, .path = PROJECT_PATH "/persons/sessions", .status = 200,
      .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ, .effect = EFFECT_READ,
-     .input = FIELDS(QUERY_FIELD(TEXT, "distinct_id", "Any of the person's distinct IDs",
-                                 .max = ANALYSIS_TEXT_BYTES),
+     .input = FIELDS(USER_FIELD,
                      QUERY_FIELD(TIME, "from", "The start of the period"),
                      QUERY_FIELD(TIME, "to", "Its end, inclusive"),
                      QUERY_FIELD(INT, "limit", "Maximum number of sessions", .min = 1, .max = 1000,

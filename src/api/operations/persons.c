@@ -85,6 +85,9 @@ static void put_profile(struct call *call, const struct person *p)
 {
     put_reference(call->out, p);
     jw_bool(call->out, "is_identified", p->identified);
+    if (p->alias_only) {
+        jw_bool(call->out, "alias_only", true);
+    }
     jw_time(call->out, "created_at", p->created_ms);
     json_put_name(call->out, "properties");
     profile_put_properties(call->out, p->row != 0 ? buf_slice(&p->profile.text) : SLICE("{}"));
@@ -295,6 +298,7 @@ static const struct field reference[] = {REFERENCE_FIELDS, {0}};
 static const struct field profile[] = {
     REFERENCE_FIELDS,
     FIELD(BOOL, "is_identified", "Whether an identify or alias call has named the person"),
+    ALIAS_ONLY_FIELD,
     FIELD(TIME, "created_at", "The time of the earliest event that changed the person"),
     FIELD(OBJECT, "properties", "The profile"),
     FIELD(TEXTS, "distinct_ids", "In the order in which they were added"),

@@ -5,6 +5,12 @@
 #include "api/call.h"
 #include "store/persons/persons.h"
 
+// clang-format off
+#define ALIAS_ONLY_FIELD                                                                       \
+    FIELD(BOOL, "alias_only", "Present if only alias calls have named the person, such as the " \
+          "site script's for its cookie", .optional = true)
+// clang-format on
+
 /* Not in work. ERR_NOT_FOUND if there is no such person. */
 int persons_by_uuid(struct call *call, const char *input, struct person *out,
                     struct err *e) MUST_CHECK;

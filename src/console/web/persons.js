@@ -1,5 +1,5 @@
 // The list of persons, and one person's page.
-import { anySignal, apiExact, can, projectPath, runSql } from './api.js';
+import { anySignal, api, apiExact, can, projectPath } from './api.js';
 import {
   badge,
   button,
@@ -22,7 +22,7 @@ import { askFilter, filterAddition, filterChips, filterObject, filtersIn } from 
 import { asText, count, localTime, number } from './format.js';
 import { PAGE_ROWS, live, pagedTable } from './live.js';
 import { routeParams, setParams } from './route.js';
-import { eventsOf, isDailyId, timeline } from './timeline.js';
+import { isDailyId, timeline } from './timeline.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
@@ -31,13 +31,16 @@ const IDLE_MS = 60000;
 /** The profile values that the search reads, in the order in which they name a person. */
 const NAME_KEYS = ['name', '$name', 'Name', 'email', '$email', 'Email'];
 /** As {{device pattern}} in analysis.sql. */
-const DEVICE_ID = /^([0-9a-fA-F]{8,}(-[0-9a-fA-F]+){4}[RS]?$|[0-9a-zA-Z_-]{22}$|cookieless_)/;
+const DEVICE_ID = /^([0-9a-fA-F]{8,}(-[0-9a-fA-F]+){4}[RS]?|[0-9a-zA-Z_-]{22})$/;
 
-/** @param {string[]} ids */
-const preferredId = (ids) => ids.filter((id) => !DEVICE_ID.test(id)).sort()[0] ?? ids[0];
+/** @param {string} id */
+const isDeviceId = (id) => isDailyId(id) || DEVICE_ID.test(id);
 
 /** A user without a cookie gets a daily ID for each day and network. @param {string[]} ids */
 const listedIds = (ids) => (ids.every(isDailyId) ? ids : ids.filter((id) => !isDailyId(id)));
+
+/** @param {string[]} ids */
+const preferredId = (ids) => ids.filter((id) => !isDeviceId(id)).sort()[0] ?? listedIds(ids)[0];
 
 /** @param {unknown} value */
 const textOf = (value) => (typeof value === 'string' ? value : '');
@@ -51,9 +54,13 @@ const displayName = ({ properties, distinct_ids: ids, person_id: id }) =>
   profileName(properties) || preferredId(ids) || id;
 
 /** An application can also name a user without an identify call: with its own ID, and a name or email. @param {Json} person */
-function kindBadge({ is_identified: identified, distinct_ids: ids, properties }) {
-  const hasOwnId = !ids.every((/** @type {string} */ id) => DEVICE_ID.test(id));
-  if (identified || (hasOwnId && profileName(properties))) return badge('Identified', 'good');
+function kindBadge(person) {
+  const hasOwnId = !person.distinct_ids.every(isDeviceId);
+  // The site script's cookie claims a daily ID with an alias, which names nobody.
+  const isCookie = person.alias_only && !hasOwnId && listedIds(person.distinct_ids).length === 1;
+  if ((person.is_identified && !isCookie) || (hasOwnId && profileName(person.properties))) {
+    return badge('Identified', 'good');
+  }
   return badge(hasOwnId ? 'Not identified' : 'Anonymous');
 }
 
@@ -148,7 +155,7 @@ function profileCard(properties) {
   );
 }
 
-/** @param {string} uuid @param {string[]} ids */
+/** @param {string | undefined} uuid @param {string[]} ids */
 function idsCard(uuid, ids) {
   const listed = listedIds(ids);
   const daily = ids.length - listed.length;
@@ -160,10 +167,13 @@ function idsCard(uuid, ids) {
     div(
       'padded',
       facts({
-        Person: code(uuid),
+        Person: uuid && code(uuid),
         'Distinct IDs': listed.slice(0, IDS_SHOWN).map((id) => div('', code(id))),
         ...(daily > 0 && {
-          'Daily IDs': `${number(daily)}. This page has only their visits with a sign-in.`,
+          'Daily IDs': `${number(daily)}. Reports count their events for this person. This page leaves them out, because they may be someone else’s.`,
+        }),
+        ...(ids.every(isDailyId) && {
+          'Daily ID': 'It stands for everybody with one address and browser version on one day.',
         }),
       }),
     ),
@@ -171,35 +181,25 @@ function idsCard(uuid, ids) {
 }
 
 /**
- * @param {AbortSignal} signal @param {string} project @param {string[]} ids
+ * @param {AbortSignal} signal @param {string} project @param {string} user
  * @param {(signal: AbortSignal) => Promise<void>} alongside Runs with each refresh.
  */
-const activity = (signal, project, ids, alongside) =>
+const activity = (signal, project, user, alongside) =>
   live(
     signal,
     async (current) => {
       await alongside(current);
-      const { user, condition } = eventsOf(ids);
-      const {
-        data: [row],
-      } = await runSql(
-        project,
-        `SELECT count() AS events, uniqExactIf(session_id, session_id != '') AS sessions,
-    min(timestamp) AS first, max(timestamp) AS last FROM events WHERE ${condition}`,
-        current,
-        { user },
-      );
-      /** @param {string} label @param {string} at @returns {[string, import('./dom.js').Content, string]} */
-      const seen = (label, at) => [
-        label,
-        time(row.events ? at : null),
-        row.events ? localTime(at) : '',
-      ];
+      const totals = await api(`${projectPath(project)}/persons/activity`, {
+        query: { distinct_id: user },
+        signal: current,
+      });
+      /** @param {string} label @param {string | null} at @returns {[string, import('./dom.js').Content, string]} */
+      const seen = (label, at) => [label, time(at), at ? localTime(at) : ''];
       return stats(
-        ['Events', number(row.events), 'All time'],
-        ['Sessions', number(row.sessions), 'With a session ID'],
-        seen('First seen', row.first),
-        seen('Last seen', row.last),
+        ['Events', number(totals.event_count), 'All time'],
+        ['Sessions', number(totals.session_count), 'All time'],
+        seen('First seen', totals.first_seen),
+        seen('Last seen', totals.last_seen),
       );
     },
     IDLE_MS,
@@ -219,19 +219,24 @@ const noSuchPerson = (project) =>
 /** @param {string} project @param {Json} person */
 const personHeading = (project, person) => [
   div('row', h('h2', { class: 'name' }, displayName(person)), kindBadge(person)),
-  can('events:edit') &&
+  person.person_id &&
+    can('events:edit') &&
     button('Erase person', () => erasePerson(project, person, displayName(person)), 'danger'),
 ];
 
 /** @param {AbortSignal} signal @param {string} project @param {string} id A distinct id or a person's UUID. */
 async function personPage(signal, project, id) {
   /** @param {AbortSignal} current */
-  const load = (current) =>
-    apiExact(`${projectPath(project)}/persons`, {
+  async function load(current) {
+    const person = await apiExact(`${projectPath(project)}/persons`, {
       query: { distinct_id: id },
       signal: current,
       allow: 404,
     });
+    // A daily ID's page must neither name nor erase whoever has claimed it.
+    const isClaimed = isDailyId(id) && person.distinct_ids?.length > 1;
+    return isClaimed ? { distinct_ids: [id], properties: {} } : person;
+  }
   const first = await load(signal);
   if (first.error) return noSuchPerson(project);
   const [page, heading, aside] = [div('stack'), div('toolbar'), div('stack')];
@@ -255,14 +260,14 @@ async function personPage(signal, project, id) {
       );
     }
   }
-  const ids = first.distinct_ids;
+  const [user] = listedIds(first.distinct_ids);
   show(first);
   page.append(
     heading,
-    activity(whileShown, project, ids, (current) => load(current).then(show)),
+    activity(whileShown, project, user, (current) => load(current).then(show)),
     div(
       'with-aside person',
-      card({ title: 'Timeline' }, timeline(whileShown, project, ids)),
+      card({ title: 'Timeline' }, timeline(whileShown, project, user)),
       aside,
     ),
   );

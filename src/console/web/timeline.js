@@ -11,34 +11,22 @@ import { PAGE_ROWS, pagedList } from './live.js';
 
 const REFRESH_MS = 60000;
 
+const DAILY_PREFIX = 'cookieless_';
 /** @param {string} id */
-export const isDailyId = (id) => id.startsWith('cookieless_');
-
-/** Selects the events of the person who has the distinct ID `user`, faster than person_events. */
-const OF_IDS = `distinct_id IN (
-  SELECT {user:String} UNION ALL SELECT distinct_id FROM person_distinct_ids
-  WHERE person_id IN (SELECT person_id FROM person_distinct_ids WHERE distinct_id = {user:String}))`;
-
-/** As {{events of signed-in visits}} in person_sessions.sql. */
-const OF_SIGNED_IN_VISITS = `event_id IN (SELECT arrayJoin(visit.2) FROM (
-    SELECT arraySort(groupArray((timestamp, event_id, NOT startsWith(distinct_id, 'cookieless_')))) AS steps FROM events
-    WHERE ${OF_IDS} AND startsWith(anonymous_id, 'cookieless_') GROUP BY anonymous_id)
-  ARRAY JOIN arraySplit((step, before) -> step.1 > addMinutes(before, 30), steps, arrayShiftRight(steps.1, 1)) AS visit
-  WHERE has(visit.3, 1))`;
+export const isDailyId = (id) => id.startsWith(DAILY_PREFIX);
 
 /**
- * The SQL that selects a person's events, and the value of its parameter `user`. A daily ID counts only in
- * the visits in which its user signed in, since the others may be someone else's.
- * @param {string[]} ids
+ * Selects the events of the person who has the distinct ID `user`, faster than person_events. Those of their
+ * daily IDs may be someone else's, so a daily ID selects only its own.
+ * @param {string} user
  */
-export function eventsOf(ids) {
-  const user = ids.find((id) => !isDailyId(id));
-  const condition =
-    user !== undefined && ids.some(isDailyId)
-      ? `${OF_IDS} AND (NOT startsWith(distinct_id, 'cookieless_') OR ${OF_SIGNED_IN_VISITS})`
-      : OF_IDS;
-  return { user: user ?? ids[0], condition };
-}
+const ownEvents = (user) =>
+  isDailyId(user)
+    ? 'distinct_id = {user:String}'
+    : `distinct_id IN (
+  SELECT {user:String} UNION ALL SELECT distinct_id FROM person_distinct_ids
+  WHERE person_id IN (SELECT person_id FROM person_distinct_ids WHERE distinct_id = {user:String})
+    AND NOT startsWith(distinct_id, '${DAILY_PREFIX}'))`;
 
 /** Times in this form compare as text, to the microsecond. @param {Json} event */
 const timeOf = ({ timestamp }) => `${timestamp.replace(' ', 'T')}Z`;
@@ -55,15 +43,14 @@ function sessionOf(event, sessions) {
   return running.find((each) => each.session_id.startsWith(`${device}-`)) ?? running[0];
 }
 
-/** @param {string} project @param {string[]} ids @param {Json | undefined} last @param {AbortSignal} signal */
-async function loadPage(project, ids, last, signal) {
-  const { user, condition } = eventsOf(ids);
+/** @param {string} project @param {string} user @param {Json | undefined} last @param {AbortSignal} signal */
+async function loadPage(project, user, last, signal) {
   const older = last
     ? 'AND (timestamp, event_id) < (toDateTime64({at:String}, 6), {id:UInt64})'
     : '';
   // Finds the page's keys first, so that only its own properties are read.
   const sql = `SELECT ${EVENT_FIELDS}, session_id, anonymous_id FROM events WHERE (received_at, uuid) IN (
-      SELECT received_at, uuid FROM events WHERE ${condition} ${older}
+      SELECT received_at, uuid FROM events WHERE ${ownEvents(user)} ${older}
       ORDER BY timestamp DESC, event_id DESC LIMIT ${PAGE_ROWS + 1})
     ORDER BY timestamp DESC, event_id DESC`;
   const { data } = await runSql(project, sql, signal, {
@@ -79,11 +66,7 @@ async function loadPage(project, ids, last, signal) {
     signal,
   });
   return {
-    rows: events.map((event) => ({
-      ...event,
-      session: sessionOf(event, sessions),
-      isMatched: isDailyId(event.distinct_id) && !isDailyId(user),
-    })),
+    rows: events.map((event) => ({ ...event, session: sessionOf(event, sessions) })),
     next: data.length > PAGE_ROWS ? oldest : null,
   };
 }
@@ -141,7 +124,6 @@ function entry(project, event) {
       '',
       eventButton(project, event, headline(event)),
       !namesPage && page && h('span', { class: 'muted' }, ` on ${page}`),
-      event.isMatched && h('span', { class: 'muted' }, ' · matched by address and browser'),
       !namesPage && div('muted', ownText(event)),
     ),
   );
@@ -165,10 +147,10 @@ function sessionGroup(project, events) {
   );
 }
 
-/** @param {AbortSignal} signal @param {string} project @param {string[]} ids */
-export const timeline = (signal, project, ids) =>
+/** @param {AbortSignal} signal @param {string} project @param {string} user Any of the person's IDs. */
+export const timeline = (signal, project, user) =>
   pagedList(signal, {
-    load: (last, current) => loadPage(project, ids, last, current),
+    load: (last, current) => loadPage(project, user, last, current),
     render: (events) =>
       div(
         '',

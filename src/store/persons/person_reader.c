@@ -17,7 +17,8 @@ static const char recent_sql[] =
     "SELECT hash, id FROM person_ids WHERE project = ?1 AND id > " PERSON_LAST_INDEXED;
 // clang-format off
 static const char lookup_sql[] =
-    "SELECT p.uuid, p.profile, i.claim_rank > 0 FROM (SELECT ?3 AS id UNION ALL"
+    "SELECT p.uuid, p.profile, i.claim_rank > 0, p.identified = 3" /* ALIAS_ONLY in persons.c */
+    " FROM (SELECT ?3 AS id UNION ALL"
     " SELECT id FROM person_id_index WHERE prefix = " PERSON_PREFIX("?2") ") candidate"
     " CROSS JOIN person_ids i ON i.id = candidate.id CROSS JOIN persons p ON p.id = i.person"
     " WHERE +i.project = ?1 AND i.hash = ?2 LIMIT 1";
@@ -65,6 +66,7 @@ static int read_person(void *ctx, struct sqlite3_stmt *row, struct err *e)
     struct buf wanted = {0};
 
     reader->is_anonymous_id = sqlite3_column_int(row, 2) != 0;
+    reader->alias_only = sqlite3_column_int(row, 3) != 0;
     jw_object(&wanted, NULL);
     for (struct slice name, value; json_next_member(&stored, &name, &value);) {
         for (const char *const *key = reader->names; *key != NULL; key++) {
@@ -92,7 +94,7 @@ int person_reader_find(struct person_reader *reader, const struct uuid *hash, st
                          compare_ids);
     }
     reader->uuid = *hash;
-    reader->is_anonymous_id = false;
+    reader->is_anonymous_id = reader->alias_only = false;
     buf_clear(&reader->properties);
     buf_put_cstr(&reader->properties, "{}");
     int r = sql_each_prepared(reader->lookup,

@@ -5,9 +5,10 @@
 #include "store/persons/persons.h"
 
 struct person_reader {
-    struct uuid uuid;         /* these three are the result of person_reader_find */
+    struct uuid uuid;         /* these four are the result of person_reader_find */
     struct buf properties;    /* a JSON object */
     bool is_anonymous_id;     /* an identify call has claimed the ID for the person */
+    bool alias_only;          /* as in struct person */
     const char *const *names; /* of the wanted properties; ends with NULL */
     int64_t project;
     struct sqlite3_stmt *lookup;

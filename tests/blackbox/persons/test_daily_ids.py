@@ -1,11 +1,13 @@
 """Daily IDs that sign-ins claim, with events as the site script sends them."""
 import json
+import re
 import time
 import uuid
 
 import pytest
 from both_engines import EAGER, serving
 from capture_kit import rfc3339
+from conftest import ROOT
 from person_client import Persons
 
 DAILY = "$posthog_cookieless"
@@ -117,7 +119,23 @@ def test_a_persons_sessions_have_only_their_own_events(site):
     site.visit(HOME, 200, "ann", **came_from("$direct"))
     site.settle()
     assert sessions("ann") == [(1, "$direct"), (1, "www.bing.com"), (2, "")]
-    assert sessions(site.find("ann")["distinct_ids"][1]) == [(1, "www.google.com")]
+    day = site.find("ann")["distinct_ids"][1]
+    assert sessions(day) == [(1, "www.google.com")]
+
+    def activity(user):
+        found = site.call("get-person-activity", f"persons/activity?distinct_id={user}", 200)
+        times = [found[name] and found[name][:19] for name in ("first_seen", "last_seen")]
+        return found["event_count"], found["session_count"], times
+
+    def at(*minutes):
+        return [rfc3339(site.start + 60 * minute)[:19] for minute in minutes]
+
+    site.visit(TRAIN, 201, "ann")
+    site.visit(TRAIN, 202, "ann", **{"$browser": "Firefox"})
+    site.send({"event": "invoice", "distinct_id": "ann", "timestamp": rfc3339(site.start + 60 * 250)})
+    site.settle()
+    assert (activity("ann"), len(sessions("ann"))) == ((7, 4, at(2, 250)), 4)
+    assert (activity(day), activity("nobody")) == ((1, 1, at(1, 1)), (0, 0, [None, None]))
 
 
 @pytest.mark.costly
@@ -208,18 +226,28 @@ def test_an_erasure_takes_the_days_that_the_user_has_claimed(site):
 
 @pytest.mark.costly
 def test_consent_joins_the_day_with_the_cookie_and_later_with_the_user(site):
+    def named_only_by_aliases():
+        site.settle()
+        (listed,) = site.call("list-persons", "persons/list", 200, {})["persons"]
+        return [person.get("alias_only") for person in (listed, site.find(COOKIE))]
+
     site.visit(HOME, 1)
     site.visit(HOME, 2, COOKIE, "$create_alias", alias=DAILY)
     site.visit(HOME, 3, COOKIE)
+    assert named_only_by_aliases() == [True, True]
     site.visit(TRAIN, 100, COOKIE)
     site.sign_in(TRAIN, 101, "ann", COOKIE)
     site.visit(TRAIN, 102, "ann")
+    assert named_only_by_aliases() == [None, None]
     for _ in range(2):
         assert (site.views_by_person(), site.refusals()) == ([[1, 3, 100, 102]], [])
         assert [int(row["n"]) for row in site.query("SELECT pageview_count AS n FROM sessions")] == [2, 2]
         site.cli("rebuild", "--yes")
     site.sign_in(HOME, 110, "bob")
     assert (site.views_by_person(), site.refusals()) == ([[1, 3, 100, 102]], [])
+
+    export = re.search(r'"([^"]*)" >u42.csv', (ROOT / "docs/guides/cookieless.md").read_text())[1]
+    assert [row["distinct_id"] for row in site.query(export.replace("u42", "ann"))] == [COOKIE] * 3 + ["ann"] * 2
 
 
 @pytest.mark.costly
