@@ -242,17 +242,29 @@ static void explain_line(struct slice object, const char *before, const char *co
     buf_free(&line);
 }
 
-static void explain_files(struct slice preview)
+static void explain_files(struct slice preview, bool discards)
 {
     struct slice files = api_text(preview, "files"), local = api_text(preview, "local_files");
-    struct slice bytes = api_text(preview, "local_bytes");
+    struct slice bytes = api_text(preview, "local_bytes"), kept = api_text(preview, "kept_files");
+    struct slice given_up = api_text(preview, "given_up_files");
+    struct slice given_up_bytes = api_text(preview, "given_up_bytes");
 
-    if (files.len > 0) { /* an earlier release deletes none */
+    output_error("project",
+                 "deletes the names and metadata of its files (%.*s), and their local copies "
+                 "(%.*s, with %.*s bytes) %s a check of the destination",
+                 (int)files.len, files.ptr, (int)local.len, local.ptr, (int)bytes.len, bytes.ptr,
+                 discards ? "WITHOUT" : "after");
+    if (kept.len > 0 && !slice_eq(kept, SLICE("0"))) {
         output_error("project",
-                     "deletes the names and metadata of its files (%.*s), and their local copies "
-                     "(%.*s, with %.*s bytes) after a check of the destination",
-                     (int)files.len, files.ptr, (int)local.len, local.ptr, (int)bytes.len,
-                     bytes.ptr);
+                     "%s the local copies that the destination has failed to confirm (%.*s), "
+                     "which may be the only copies",
+                     discards ? "deletes" : "keeps", (int)kept.len, kept.ptr);
+    }
+    if (given_up.len > 0 && !slice_eq(given_up, SLICE("0"))) {
+        output_error("project",
+                     "deletes the given-up files that were never delivered (%.*s, with %.*s "
+                     "bytes), which may be the only copies",
+                     (int)given_up.len, given_up.ptr, (int)given_up_bytes.len, given_up_bytes.ptr);
     }
     output_error("project", "leaves its files at their destination, and their receipts");
 }
@@ -292,7 +304,7 @@ static int explain_delete(struct command *c, bool confirmed)
                          (const char *[3]){"clickhouse_url", "clickhouse_database"}, "");
         }
         if (api_text(body, "keeps_files").len > 0) {
-            explain_files(body);
+            explain_files(body, command_has(c, "discard_kept"));
         }
         if (json_member(body, SLICE("exports"), &list) && !command_has(c, "abandon_exports")) {
             for (struct json_iter it = json_iter_array(list); json_next_element(&it, &item);) {
@@ -392,7 +404,9 @@ const struct command_style project_styles[] = {
      .help = "The project is hidden at once, and the server deletes its data in the background.\n"
              "Exit code 0 means that its events, persons, keys and local files are gone. Files\n"
              "stay at their destination. A local copy stays, and holds up the deletion, if the\n"
-             "destination's copy is missing or has changed.\n"},
+             "destination's copy is missing, has changed or cannot be checked. --discard-kept\n"
+             "deletes such copies too. Until the deletion ends, `tallyman project set` can still\n"
+             "change the project's settings for files.\n"},
     {"list-projects", .print = list_table, .ignores_other_options = true},
     {"get-project", .print = show_one, .ignores_other_options = true},
     {0}};

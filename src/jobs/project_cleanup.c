@@ -263,6 +263,11 @@ static int clear_clickhouse(struct task *t, struct err *e)
     return r;
 }
 
+static int64_t seconds_until(int64_t time)
+{
+    return time - (int64_t)(os_clock_real_ms() / 1000);
+}
+
 /* A file may have been accepted just after the request's own check, so this checks again. */
 static int detach_files(struct task *t, struct err *e)
 {
@@ -278,11 +283,12 @@ static int detach_files(struct task *t, struct err *e)
             ? r
             : deleted_project_commit(t->env->data, name, cutoff, t->deletion.files_after >= 0, e);
     r = r != 0 ? r : deleted_project_remove_metadata(t->env->data, t->env->uploads, e);
-    /* The files of a new project must be accepted after the cutoff. */
-    while (r == 0 && (int64_t)(os_clock_real_ms() / 1000) == cutoff) {
+    /* The files of a new project should be accepted after the cutoff. If the clock is far behind,
+     * they lower it, unless this deletion leaves its own files (deleted_project.h). */
+    while (r == 0 && seconds_until(cutoff) >= 0 && seconds_until(cutoff) <= 1) {
         r = nap(t, e);
     }
-    if (r == 0 && (int64_t)(os_clock_real_ms() / 1000) < cutoff) {
+    if (r == 0 && seconds_until(cutoff) > 0 && t->deletion.files_after < 0) {
         return err_set(e, ERR_NOT_READY, "the clock is behind the project's newest file");
     }
     return r;
@@ -331,44 +337,57 @@ static int remove_remnants(struct task *t, struct err *e)
     return remove_remnants_of(t->job, t->deletion.project, e);
 }
 
-/* The delivery process has been removing local copies since the step "files". */
+/* Returns an error if nothing is left but local copies that need the operator. Its text must fit
+ * into struct project_deletion. */
+static int report_kept(const struct project_files_left *left, struct err *e)
+{
+#define OR_DISCARD "; or delete them with `project delete ID --discard-kept`"
+    if (left->files == left->kept && left->unchecked[0] != '\0') {
+        return err_set(e, ERR_CONFLICT,
+                       "local copies that Canner delivered cannot be checked, and are kept: %lld; "
+                       "run `tallyman artifact delete %s`" OR_DISCARD,
+                       (long long)left->kept, left->unchecked);
+    }
+    if (left->files == left->kept) {
+        return err_set(e, ERR_CONFLICT,
+                       "local copies not confirmed at the destination are kept: %lld; see "
+                       "`tallyman park list --kept`, then run `park retry --all --kept`" OR_DISCARD,
+                       (long long)left->kept);
+    }
+    if (left->files == left->kept + left->unsent) {
+        return err_set(e, ERR_CONFLICT,
+                       "local copies that could not be sent again are kept: %lld; see `tallyman "
+                       "deliveries`, then repair or change the destination" OR_DISCARD,
+                       (long long)left->unsent);
+    }
+    return 0;
+}
+
+/* The delivery process has been removing local copies since the step "files". A backup that was
+ * running at that time can lack that step's record. */
 static int delete_files(struct task *t, struct err *e)
 {
     const struct project_deletion *d = &t->deletion;
-    const struct project_files files = {t->env->data, d->name, t->env->uploads, d->files_after};
+    const struct project_files files = {t->env->data, d->name, t->env->uploads, d->files_after,
+                                        d->discards_files};
     struct project_files_left left;
     struct paused paused = {};
+    int64_t cutoff = 0;
 
     if (!has_files(t) || d->files_after < 0) {
         return 0;
     }
-    int r = project_files_delete(&files, &left, e);
+    int r = deleted_project_cutoff(t->env->data, d->name, &cutoff, e);
+    r = r != 0 || cutoff > d->files_after ? r : detach_files(t, e);
+    r = r != 0 ? r : project_files_delete(&files, &left, e);
     if (r != 0 || left.files == 0) {
         return r;
     }
-    if (left.files == left.kept && left.unchecked[0] != '\0') {
-        return err_set(e, ERR_CONFLICT,
-                       "local copies that Canner delivered cannot be checked, and are kept: %lld; "
-                       "delete each, such as with `tallyman artifact delete %s`",
-                       (long long)left.kept, left.unchecked);
-    }
-    if (left.files == left.kept) {
-        return err_set(
-            e, ERR_CONFLICT,
-            "local copies not confirmed at the destination are kept: %lld; see `tallyman "
-            "park list --kept`, then resend each with `park retry ID` or remove it with "
-            "`artifact delete ID`",
-            (long long)left.kept);
-    }
-    if (left.files == left.kept + left.unsent) {
-        return err_set(e, ERR_CONFLICT,
-                       "local copies that could not be sent again are kept: %lld; see `tallyman "
-                       "deliveries`, then repair the destination or remove each with `artifact "
-                       "delete ID --unverified`",
-                       (long long)left.unsent);
+    if (!d->discards_files && report_kept(&left, e) != 0) {
+        return e->code;
     }
     paused_read(t->env->data, &paused);
-    if (paused.on && left.files == left.local) {
+    if (paused.on && left.files == left.local && !d->discards_files) {
         return err_set(e, ERR_NOT_READY, "%s", hold_text(HOLD_PAUSED));
     }
     return job_waits(t->job, POLL_MS,
@@ -381,7 +400,7 @@ static int free_name(struct task *t, struct err *e)
     return commit(t, project_deletion_finish, e);
 }
 
-/* Add new steps here, before "tables", which removes the project's settings. Those that free much
+/* Add new steps here, before "tables", which removes all settings but those for files. Those that free much
  * space come before "remnants", which waits for a running backup. A step returns 0 when it is done,
  * JOB_AGAIN, or an error to show to the administrator. */
 static const struct {

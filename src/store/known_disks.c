@@ -151,15 +151,21 @@ bool known_disk_is_layer(const char *data, const char *dir)
     return locate(dir, &place) && os_is_on_overlay(place.nearest) && !os_is_on_overlay(data);
 }
 
+static void write_record(const char *data, const struct record *at, const char *text)
+{
+    if (os_mkdir_exist_ok(at->folder, 0700) == 0 && os_sync_dir(data) == 0) {
+        (void)!os_replace_in(at->folder, at->name, slice_cstr(text), &(struct err){0});
+    }
+}
+
 static void save(const char *data, const char *dir, bool is_top)
 {
     char now[RECORD_BYTES];
     struct record before;
 
     if (load(data, dir, &before) && describe(data, dir, is_top, now) &&
-        strcmp(before.text, now) != 0 && os_mkdir_exist_ok(before.folder, 0700) == 0 &&
-        os_sync_dir(data) == 0) {
-        (void)!os_replace_in(before.folder, before.name, slice_cstr(now), &(struct err){0});
+        strcmp(before.text, now) != 0) {
+        write_record(data, &before, now);
     }
 }
 
@@ -195,5 +201,42 @@ void known_disk_name(const char *data, const char *dir)
         save(data, dir, false); /* its files wait until the disk is back, or it is named again */
     } else if (is_new || (unmounted && !holds_nothing(dir))) {
         known_disk_remember(data, dir);
+    }
+}
+
+static bool load_settled(const char *data, const char *dir, struct record *out)
+{
+    char key[sizeof "files in " + OS_PATH_BYTES];
+
+    (void)snprintf(key, sizeof key, "files in %s", dir);
+    return load(data, key, out);
+}
+
+enum disk_finding known_disk_sight(const char *data, const char *dir, struct disk_sighting *out)
+{
+    enum disk_finding finding = known_disk_check(data, dir);
+    char now[RECORD_BYTES];
+    struct record before;
+
+    static_assert(sizeof out->record >= sizeof now, "it holds a record");
+    *out = (struct disk_sighting){};
+    if (finding != DISK_PRESENT || known_disk_is_layer(data, dir) ||
+        !describe(data, dir, false, now) || !load_settled(data, dir, &before) ||
+        strcmp(before.text, now) == 0) {
+        return finding;
+    }
+    if (before.text[0] != '\0' || load(data, dir, &before)) {
+        out->replaced = before.text[0] != '\0' && !is_same_disk(before.text, now);
+        memcpy(out->record, now, sizeof now);
+    }
+    return finding;
+}
+
+void known_disk_settle(const char *data, const char *dir, const struct disk_sighting *seen)
+{
+    struct record before;
+
+    if (seen->record[0] != '\0' && load_settled(data, dir, &before)) {
+        write_record(data, &before, seen->record);
     }
 }

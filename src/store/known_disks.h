@@ -15,6 +15,7 @@ enum disk_finding : unsigned char {
 #define DISK_OTHER_TEXT "is on another disk than at its last use, and holds nothing"
 #define DISK_UNMOUNTED_TEXT \
     "is on another disk than at its last use, because nothing is mounted there"
+#define DISK_REMEDY_TEXT "mount its disk, or if this is its new disk, create any file in it"
 #define DISK_LAYER_TEXT                                                                     \
     "is in a container's own layer (an overlay), which is deleted with the container: use " \
     "a volume or a mounted folder of the host"
@@ -27,5 +28,15 @@ void known_disk_remember(const char *data, const char *dir);
 /* For a destination that a command names: records it at its first use. If it has a record and holds
  * something, naming it again accepts that its mount point is gone. */
 void known_disk_name(const char *data, const char *dir);
+
+/* A destination has a second record: of the disk that has its delivered files. The first cannot
+ * serve, because any use of the directory updates it. */
+struct disk_sighting {
+    char record[160]; /* what known_disk_settle writes; "" if there is nothing new */
+    bool replaced;    /* the directory is usable, and on another disk than its files were */
+};
+enum disk_finding known_disk_sight(const char *data, const char *dir, struct disk_sighting *out);
+/* Records that the files are on that disk, or will be sent there. It does not touch `dir`. */
+void known_disk_settle(const char *data, const char *dir, const struct disk_sighting *seen);
 
 #endif

@@ -24,6 +24,7 @@
 #include "os/os.h"
 #include "os/tzdata.h"
 #include "pipeline/export.h"
+#include "store/destination/place.h"
 #include "store/destination/settings.h"
 #include "store/pipelines/exports.h"
 #include "store/projects/cookieless.h"
@@ -176,16 +177,92 @@ int manage_check_time_zone(const struct input *zone, struct err *e)
     return 0;
 }
 
-static bool names_a_destination(struct slice settings)
+struct update {
+    struct artifact_sink given; /* first, for manage_settings_check */
+    int64_t project;            /* also one that is being deleted */
+    bool moves;                 /* the request gives it another destination */
+};
+
+typedef int stored_project_fn(struct call *call, const struct project *p, struct err *e);
+
+struct stored_project_reader {
+    struct call *call;
+    stored_project_fn *visit;
+};
+
+static int visit_deleted_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
-    static const char *const names[] = {"sink", "directory", "endpoint", "bucket"};
+    const struct stored_project_reader *reader = ctx;
+    struct project p = {.id = sqlite3_column_int64(row, 0),
+                        .created_ms = sqlite3_column_int64(row, 1),
+                        .artifacts = {db_column(row, 2), db_column(row, 3), db_column(row, 4)}};
+
+    (void)snprintf(p.name, sizeof p.name, "%s", call_input(reader->call, "id")->text.ptr);
+    memcpy(p.title, p.name, sizeof p.name);
+    return reader->visit(reader->call, &p, e);
+}
+
+/* A project that is being deleted is not in memory, and has only its settings for files. Without
+ * those, nothing is visited. */
+static int visit_project(struct call *call, stored_project_fn *visit, struct err *e)
+{
+    if (call->project != PROJECT_NONE) {
+        return visit(call, call_project(call), e);
+    }
+    return sql_each(store_db(call->m->store),
+                    "SELECT id, created_ms, sink, directory, settings FROM projects"
+                    " JOIN artifact_projects ON project = id"
+                    " WHERE name = ?1 AND NOT " PROJECT_IS_LIVE("id"),
+                    SQL_ARGS(SQL_TEXT(call_input(call, "id")->text)), visit_deleted_project,
+                    &(struct stored_project_reader){call, visit}, e);
+}
+
+/* Settings that cannot be read or applied are reported by a later phase. */
+static int compare_destinations(struct call *call, const struct project *p, struct err *)
+{
+    const struct artifact_destination *to = &p->artifacts;
+    const struct input *artifacts = call_input(call, "artifacts");
+    struct update *update = call->state;
+    struct artifact_sink stored;
+
+    update->project = p->id;
+    if (artifacts->given && to->sink.len > 0 &&
+        settings_read(to->sink, to->directory, to->settings, &stored, &(struct err){}) == 0) {
+        struct artifact_sink changed = stored;
+
+        update->moves =
+            settings_apply(&changed, artifacts->text, &(struct err){}) == 0 &&
+            !destination_same_place(DESTINATION_PLACE(&stored), DESTINATION_PLACE(&changed));
+    }
+    return 0;
+}
+
+static bool changes_more_than_files(const struct call *call)
+{
+    static const char *const names[] = {"name",    "cookieless", "cookieless_day", "enrich",
+                                        "exclude", "timezone",   "page_groups"};
 
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
-        if (json_member(settings, slice_cstr(names[i]), &(struct slice){})) {
+        if (call_input(call, names[i])->given) {
             return true;
         }
     }
     return false;
+}
+
+static int find_project_to_update(struct call *call, struct err *e)
+{
+    const struct update *update = call->state;
+    int r = visit_project(call, compare_destinations, e);
+
+    if (r == 0 && update->project == PROJECT_NONE) {
+        return err_set(e, ERR_NOT_FOUND, "there is no such project");
+    }
+    if (r == 0 && call->project == PROJECT_NONE && changes_more_than_files(call)) {
+        return err_set(e, ERR_NOT_FOUND,
+                       "the project is being deleted; only its settings for files can be changed");
+    }
+    return r;
 }
 
 static void put_destination_effect(struct call *call)
@@ -207,14 +284,15 @@ static void put_destination_effect(struct call *call)
 static int check_update(struct call *call, struct err *e)
 {
     const struct input *artifacts = call_input(call, "artifacts");
-    const struct artifact_sink *given = call->state;
+    const struct update *update = call->state;
+    const struct artifact_sink *given = &update->given;
     struct retention_effect effect;
     struct slice value;
     struct err why = {0};
     int r = manage_check_time_zone(call_input(call, "timezone"), e);
 
     r = r != 0 ? r : manage_settings_check(call, e);
-    if (r == 0 && artifacts->given && names_a_destination(artifacts->text)) {
+    if (r == 0 && update->moves) {
         put_destination_effect(call);
     }
     if (r != 0 || !artifacts->given || !json_member(artifacts->text, SLICE("retention"), &value)) {
@@ -279,15 +357,12 @@ static int update_project(struct call *call, struct err *e)
 {
     const struct input *name = call_input(call, "name");
     const struct input *artifacts = call_input(call, "artifacts");
-    const struct input *cookieless = call_input(call, "cookieless");
-    const struct input *day = call_input(call, "cookieless_day");
-    const struct input *enrich = call_input(call, "enrich");
     const struct input *exclude = call_input(call, "exclude");
     const struct input *zone = call_input(call, "timezone");
     const struct input *groups = call_input(call, "page_groups");
+    const struct update *update = call->state;
 
-    if (!name->given && !artifacts->given && !cookieless->given && !day->given && !enrich->given &&
-        !exclude->given && !zone->given && !groups->given) {
+    if (!artifacts->given && !changes_more_than_files(call)) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "page_groups, timezone, exclude, enrich, cookieless_day, cookieless, name "
                        "or artifacts is missing");
@@ -300,7 +375,7 @@ static int update_project(struct call *call, struct err *e)
         return e->code;
     }
     if (call_input(call, "dry_run")->number != 0) {
-        return control_check_project(call->m->store, call->project, e);
+        return 0;
     }
     int r = name->given ? control_rename_project(call->m->store, call->project, name->text, e) : 0;
     r = r != 0 ? r : save_capture_settings(call, call->project, e);
@@ -311,18 +386,13 @@ static int update_project(struct call *call, struct err *e)
         r = page_groups_set(call->m->store, call->project, groups->text, e);
     }
     if (r == 0 && artifacts->given) {
-        r = control_set_artifacts(call->m->store, call->project, artifacts->text, e);
+        r = control_set_artifacts(call->m->store, update->project, artifacts->text, e);
     }
     return r;
 }
 
-static int show_saved_project(struct call *call, struct err *e)
+static int put_saved_project(struct call *call, const struct project *p, struct err *)
 {
-    const struct project *p =
-        control_project(store_control(call->m->store), call_input(call, "id")->text);
-
-    (void)e;
-    ensure(p != NULL);
     if (call_input(call, "artifacts")->given) {
         manage_settings_log(call, call->status == 201 ? "made" : "changed");
     }
@@ -330,14 +400,27 @@ static int show_saved_project(struct call *call, struct err *e)
     return 0;
 }
 
+static int show_created_project(struct call *call, struct err *e)
+{
+    const struct project *p =
+        control_project(store_control(call->m->store), call_input(call, "id")->text);
+
+    ensure(p != NULL);
+    return put_saved_project(call, p, e);
+}
+
+static int put_unchanged_project(struct call *call, const struct project *p, struct err *)
+{
+    jw_bool(call->out, "dry_run", true);
+    put_project(call, p);
+    return 0;
+}
+
 static int show_updated_project(struct call *call, struct err *e)
 {
-    if (call_input(call, "dry_run")->number == 0) {
-        return show_saved_project(call, e);
-    }
-    jw_bool(call->out, "dry_run", true);
-    put_project(call, call_project(call));
-    return 0;
+    bool dry_run = call_input(call, "dry_run")->number != 0;
+
+    return visit_project(call, dry_run ? put_unchanged_project : put_saved_project, e);
 }
 
 static int show_project(struct call *call, struct err *e)
@@ -413,6 +496,7 @@ static int delete_project(struct call *call, struct err *e)
     r = r != 0 ? r : project_deletion_find(store_db(call->m->store), id, d, e);
     r = r != 0 ? r : decide(call, "abandon_exports", NULL, e);
     r = r != 0 ? r : decide(call, "abandon_events", REVIEW_ABANDON, e);
+    r = r != 0 ? r : decide(call, "discard_kept", DELETION_DISCARD, e);
     r = r != 0 ? r : decide(call, "reviewed", REVIEW_DELETE, e);
     return r == 0 && d->project == 0 ? err_set(e, ERR_NOT_FOUND, "there is no such project") : r;
 }
@@ -475,30 +559,45 @@ static int put_export(void *out, struct sqlite3_stmt *row, struct err *e)
 
 struct preview {
     bool has_files;
+    int64_t files_after; /* of a deletion that has determined it, or else -1 */
     struct project_files_left files;
 };
 
-static int find_files_to_preview(struct call *call, struct err *)
+static int find_files_to_preview(struct call *call, struct err *e)
 {
     struct preview *p = call->state;
     struct slice id = call_input(call, "id")->text;
+    struct project_deletion d;
 
-    p->has_files = call->m->store != nullptr &&
-                   has_files(call, control_project(store_control(call->m->store), id));
-    return 0;
+    p->files_after = -1;
+    if (call->m->store == nullptr) {
+        return 0;
+    }
+    const struct project *live = control_project(store_control(call->m->store), id);
+    if (live != nullptr) {
+        p->has_files = has_files(call, live);
+        return 0;
+    }
+    int r = project_deletion_find(store_db(call->m->store), id, &d, e);
+    p->has_files = r == 0 && d.has_files && d.files_after >= 0 && call->m->uploads != nullptr;
+    p->files_after = strcmp(d.step, DELETION_FIRST_STEP) != 0 ? d.files_after : -1;
+    return r;
 }
 
 static int count_files_to_preview(struct call *call, struct err *e)
 {
     struct preview *p = call->state;
     struct project_files files = {.data = call->m->data,
-                                  .project = call_input(call, "id")->text.ptr};
+                                  .project = call_input(call, "id")->text.ptr,
+                                  .uploads = call->m->uploads,
+                                  .after = p->files_after};
 
     if (!p->has_files) {
         return 0;
     }
-    int r = deleted_project_cutoff(files.data, files.project, &files.after, e);
-    return r != 0 ? r : project_files_count(&files, &p->files, e);
+    int r =
+        files.after >= 0 ? 0 : deleted_project_cutoff(files.data, files.project, &files.after, e);
+    return r != 0 ? r : project_files_preview(&files, &p->files, e);
 }
 
 /* Also covers a project whose deletion has begun. */
@@ -533,6 +632,9 @@ static int preview_deletion(struct call *call, struct err *e)
         jw_uint(call->out, "files", (uint64_t)p->files.files);
         jw_uint(call->out, "local_files", (uint64_t)p->files.local);
         jw_uint(call->out, "local_bytes", (uint64_t)p->files.local_bytes);
+        jw_uint(call->out, "kept_files", (uint64_t)(p->files.kept + p->files.unsent));
+        jw_uint(call->out, "given_up_files", (uint64_t)p->files.given_up);
+        jw_uint(call->out, "given_up_bytes", (uint64_t)p->files.given_up_bytes);
     }
     jw_array(call->out, "exports");
     r = exports_each_of_project(db, project, put_export, call->out, e);
@@ -565,6 +667,11 @@ static const struct field preview_output[] = {
     FIELD(INT, "files", "Files whose names and metadata are deleted", .optional = true),
     FIELD(INT, "local_files", "Those of them that have a local copy to delete", .optional = true),
     FIELD(INT, "local_bytes", "The size of those copies", .optional = true),
+    FIELD(INT, "kept_files", "Those copies that the destination has failed to confirm",
+          .optional = true),
+    FIELD(INT, "given_up_files", "Undelivered files that were given up; their bytes go unchecked",
+          .optional = true),
+    FIELD(INT, "given_up_bytes", "The size of those files", .optional = true),
     FIELD(OBJECTS, "exports", "Current and deleted exports", .members = export_fields),
     FIELD(BOOL, "restored", "Present if it came from a backup, which lacks any later exports",
           .optional = true),
@@ -575,6 +682,8 @@ static const struct field delete_input[] = {
     QUERY_FIELD(BOOL, "abandon_exports", "Leave exported objects in their buckets",
                 .optional = true),
     QUERY_FIELD(BOOL, "abandon_events", "Leave events and persons in an external ClickHouse",
+                .optional = true),
+    QUERY_FIELD(BOOL, "discard_kept", "Also delete local files that the destination may lack",
                 .optional = true),
     QUERY_FIELD(BOOL, "reviewed",
                 "Also delete data that another server may use, as after a restore",
@@ -726,14 +835,15 @@ const struct operation projects_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_CHANGES_CONTROL | OPERATION_NO_MCP,
      .input = create_input, .output = saved, .state_size = sizeof(struct artifact_sink),
-     .work = manage_settings_check, .write = create_project, .reply = show_saved_project},
+     .work = manage_settings_check, .write = create_project, .reply = show_created_project},
     {.id = "update-project", .summary = "Change a project's name or settings",
      .command = "project set",
      .method = HTTP_PATCH, .path = PROJECT_PATH, .status = 200,
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_WRITE,
-     .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT,
-     .input = update_input, .output = updated, .state_size = sizeof(struct artifact_sink),
-     .work = check_update, .write = update_project, .reply = show_updated_project},
+     .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT | OPERATION_DURING_DELETION,
+     .input = update_input, .output = updated, .state_size = sizeof(struct update),
+     .prepare = find_project_to_update, .work = check_update, .write = update_project,
+     .reply = show_updated_project},
     {.id = "list-projects", .summary = "List the projects you can access",
      .method = HTTP_GET, .path = "/api/v1/projects", .status = 200, .command = "project list",
      .access = ACCESS_FILTERED, .scopes = SCOPES_BUT_REPORTS, .effect = EFFECT_READ,
@@ -749,6 +859,7 @@ const struct operation projects_operations[] = {
     {.id = "preview-project-deletion", .summary = "List what deleting a project would clear",
      .method = HTTP_GET, .path = PROJECT_PATH "/deletion", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .flags = OPERATION_SLOW_WORK,
      .input = FIELDS(PATH_FIELD(TEXT, "id", "The project's id")), .output = preview_output,
      .state_size = sizeof(struct preview), .prepare = find_files_to_preview,
      .work = count_files_to_preview, .reply = preview_deletion},

@@ -322,6 +322,7 @@ int deliver_run(const struct deliver_options *options, bool *left_behind, struct
         r = r == 0 ? last : r;
     }
     *left_behind = !deliver_ledger_stop(&d) || *left_behind;
+    *left_behind = !deliver_disks_stop(&d) || *left_behind;
     if (r != 0 && d.uploads != nullptr && !*left_behind) {
         free_space(options->data);
     }

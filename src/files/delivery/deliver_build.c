@@ -77,13 +77,31 @@ static int sink_known(const char *sink, struct err *e)
                : err_set(e, ERR_UNSUPPORTED, "unknown sink \"%s\"", sink);
 }
 
+/* Version 0.12.0 accepted files behind a cutoff without admitting them. A deletion leaves no file
+ * that lacks a plan, so such a file belongs to the project that has the name now. */
+static int read_owner(struct deliver *d, const struct delivery_artifact *a,
+                      struct artifact_sink *out, struct err *e)
+{
+    int r = artifact_sinks_read_owner(&d->sinks, a->project, a->accepted_at, out, nullptr, e);
+    bool deleting = false;
+
+    if (r != ERR_NOT_FOUND ||
+        artifact_sinks_read_owner(&d->sinks, a->project, INT64_MAX, out, &deleting,
+                                  &(struct err){}) != 0 ||
+        deleting) {
+        return r;
+    }
+    return deleted_project_admit(d->options->data, a->project, a->accepted_at, &(struct err){}) == 0
+               ? 0
+               : r;
+}
+
 static int place(void *ctx, struct artifact_sink *out, struct err *e)
 {
     struct deliver_slot *s = ctx;
     const struct delivery_artifact *a = &s->work.artifact;
-    int r = deleted_project_check_file(s->d->options->data, a->project, a->accepted_at, e);
+    int r = read_owner(s->d, a, out, e);
 
-    r = r != 0 ? r : artifact_sinks_read(&s->d->sinks, slice_cstr(a->project), out, e);
     if (r != 0) {
         return r;
     }

@@ -10,16 +10,17 @@
 #include "files/package/replan.h"
 #include "files/package/request.h"
 #include "os/os.h"
+#include "store/destination/place.h"
 
 constexpr uint64_t BATCH_NS = 50 * NS_PER_MS; /* so that deliveries go on */
 
+/* A package also follows a new way to reach the same place. */
 static bool has_moved(struct deliver *d, const struct delivery_plan *plan)
 {
     struct artifact_sink now;
 
     return artifact_sinks_read(&d->sinks, slice_cstr(plan->project), &now, &(struct err){}) == 0 &&
-           (strcmp(plan->to.sink, now.sink) != 0 ||
-            strcmp(plan->to.directory, now.directory) != 0 ||
+           (!destination_same_place(DESTINATION_PLACE(&plan->to), DESTINATION_PLACE(&now)) ||
             strcmp(plan->to.credentials_file, now.credentials_file) != 0 ||
             !s3_location_equal(&plan->to.s3, &now.s3));
 }

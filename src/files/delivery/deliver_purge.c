@@ -27,6 +27,9 @@
 #include "files/package/recheck.h"
 #include "files/package/request.h"
 #include "os/os.h"
+#include "store/destination/destination.h"
+#include "store/destination/place.h"
+#include "store/known_disks.h"
 
 #define SLOW_FAILURE_NS UINT64_C(10000000000)
 #define PROOFS_GROUP    200u
@@ -58,8 +61,52 @@ static int purge_begin(struct deliver_slot *s, bool *run, struct err *e)
     return 0;
 }
 
+/* The project that a file belongs to. */
+struct owner {
+    enum { OWNER_LIVE, OWNER_DELETING, OWNER_GONE } state;
+    bool has_settings;
+    struct artifact_sink settings;
+    struct retention_policy policy;
+};
+
+static int read_owner(struct deliver_slot *s, struct owner *out)
+{
+    const struct delivery_artifact *file = &s->work.artifact;
+    bool deleting = false;
+    int r = retention_policy_read(&s->d->sinks, file, &out->policy, &s->why);
+
+    s->retention_end_ms = retention_end_ms(
+        s->work.verified_at, retention_effective_ms(&out->policy, s->work.plan.retention_ms));
+    if (r != 0) {
+        return r;
+    }
+    r = artifact_sinks_read_owner(&s->d->sinks, file->project, file->accepted_at, &out->settings,
+                                  &deleting, &s->why);
+    out->has_settings = r == 0;
+    out->state = deleting ? OWNER_DELETING : OWNER_LIVE;
+    if (deleting) { /* the operator can still change it */
+        out->policy.consumers_remove = out->settings.consumers_remove;
+    } else if (r == ERR_NOT_FOUND) {
+        r = deleted_project_check_file(s->d->options->data, file->project, file->accepted_at,
+                                       &s->why);
+        out->state = r == ERR_NOT_FOUND ? OWNER_GONE : OWNER_LIVE;
+    }
+    return r == ERR_NOT_FOUND ? 0 : r;
+}
+
+static void check(struct deliver_slot *s, const struct artifact_adapter *adapter,
+                  const struct artifact_job *job)
+{
+    atomic_store(&s->checking, true);
+    adapter->check(job, &s->verdict);
+    atomic_store(&s->checking, false);
+    if (s->verdict.outcome == ARTIFACT_STOPPED && !deliver_stopping(s->d)) {
+        keep_unchecked(s, ARTIFACT_THIS, "the check took too long and was aborted");
+    }
+}
+
 /* The key file may have moved since the delivery. Only the same bucket gets the new keys. */
-static void check_destination(struct deliver_slot *s)
+static void check_where_delivered(struct deliver_slot *s)
 {
     const struct delivery_plan *plan = &s->work.plan;
     struct artifact_job job = s->job;
@@ -74,58 +121,95 @@ static void check_destination(struct deliver_slot *s)
         strcmp(now.sink, plan->to.sink) == 0 && s3_location_equal(&now.s3, &plan->to.s3)) {
         job.credentials_file = now.credentials_file;
     }
-    atomic_store(&s->checking, true);
-    s->adapter->check(&job, &s->verdict);
-    atomic_store(&s->checking, false);
-    if (s->verdict.outcome == ARTIFACT_STOPPED && !deliver_stopping(s->d)) {
-        keep_unchecked(s, ARTIFACT_THIS, "the check took too long and was aborted");
-    }
+    check(s, s->adapter, &job);
 }
 
-static int read_retention(struct deliver_slot *s, struct retention_policy *policy)
+static bool has_other_place(const struct deliver_slot *s, const struct owner *owner)
 {
-    int r = retention_policy_read(&s->d->sinks, &s->work.artifact, policy, &s->why);
+    return owner->has_settings && !destination_same_place(DESTINATION_PLACE(&s->work.plan.to),
+                                                          DESTINATION_PLACE(&owner->settings));
+}
 
-    s->retention_end_ms = retention_end_ms(
-        s->work.verified_at, retention_effective_ms(policy, s->work.plan.retention_ms));
-    return r;
+/* A project's deletion also accepts a copy that was moved to its last destination, under the same
+ * names. Anything else that it finds there is no verdict, because nothing was delivered there. The
+ * Archive has its own rules for names, so files get there only by being sent. */
+static void check_destination(struct deliver_slot *s, const struct owner *owner)
+{
+    const struct artifact_sink *last = &owner->settings;
+    const struct artifact_adapter *adapter = artifact_adapter(last->sink);
+    bool last_has_responded = false;
+
+    if (owner->state == OWNER_DELETING && has_other_place(s, owner) && adapter != nullptr &&
+        strcmp(last->sink, DESTINATION_ARCHIVE) != 0) {
+        struct artifact_job job = s->job;
+
+        job.place = last->directory;
+        job.s3 = &last->s3;
+        job.credentials_file = last->credentials_file;
+        check(s, adapter, &job);
+        if (s->verdict.outcome == ARTIFACT_VERIFIED) {
+            return;
+        }
+        last_has_responded = s->verdict.missing || s->verdict.outcome == ARTIFACT_PARKED;
+    }
+    check_where_delivered(s);
+    if (last_has_responded) {
+        s->verdict.scope = ARTIFACT_THIS; /* other packages may be there */
+    }
 }
 
 /* If consumers remove files, only the operator knows whether a missing one was collected. The files
- * of a deleted project are never put back. */
-static enum purge_outcome decide_restored(struct deliver_slot *s, bool consumers_remove)
+ * of a deleted project are never put back. Once its deletion has ended, they are checked only if
+ * their purge would excuse a missing copy. */
+static enum purge_outcome decide_restored(struct deliver_slot *s, const struct owner *owner)
 {
-    const struct delivery_artifact *file = &s->work.artifact;
-    int r =
-        deleted_project_check_file(s->d->options->data, file->project, file->accepted_at, &s->why);
+    bool consumers_remove = owner->policy.consumers_remove;
 
-    if (r != 0) {
-        return r == ERR_NOT_FOUND ? PURGE_RESCHEDULED : PURGE_FAILED;
+    if (owner->state == OWNER_GONE && !consumers_remove) {
+        return PURGE_RESCHEDULED;
     }
-    check_destination(s);
+    check_destination(s, owner);
     if (s->verdict.outcome == ARTIFACT_VERIFIED) {
         return PURGE_RESCHEDULED;
     }
-    return s->verdict.missing && !consumers_remove ? PURGE_RESEND : PURGE_KEPT;
+    return s->verdict.missing && !consumers_remove && owner->state == OWNER_LIVE ? PURGE_RESEND
+                                                                                 : PURGE_KEPT;
+}
+
+/* On a new disk that deliver_disks.c has yet to notice, every file is missing. */
+static bool was_collected(struct deliver_slot *s, const struct owner *owner)
+{
+    const char *directory = owner->settings.directory;
+    struct disk_sighting disk = {};
+
+    if (!s->verdict.missing || !owner->policy.consumers_remove) {
+        return false;
+    }
+    if (owner->has_settings && directory[0] != '\0' && !has_other_place(s, owner)) {
+        atomic_store(&s->checking, true);
+        (void)known_disk_sight(s->d->options->data, directory, &disk);
+        atomic_store(&s->checking, false);
+    }
+    return !disk.replaced;
 }
 
 /* PURGE_DONE: the local copy may be deleted now. */
 static enum purge_outcome decide(struct deliver_slot *s)
 {
     bool requested = s->work.task == DELIVERY_CHECK;
-    struct retention_policy policy;
+    struct owner owner;
 
-    if (read_retention(s, &policy) != 0) {
+    if (read_owner(s, &owner) != 0) {
         return PURGE_FAILED;
     }
     if (s->work.restored) {
-        return decide_restored(s, policy.consumers_remove);
+        return decide_restored(s, &owner);
     }
     if (!requested && s->retention_end_ms > deliver_now_ms()) {
         return PURGE_RESCHEDULED;
     }
-    check_destination(s);
-    if (read_retention(s, &policy) != 0) { /* again, because a check can take hours */
+    check_destination(s, &owner);
+    if (read_owner(s, &owner) != 0) { /* again, because a check can take hours */
         return PURGE_FAILED;
     }
     bool intact = s->verdict.outcome == ARTIFACT_VERIFIED;
@@ -135,7 +219,7 @@ static enum purge_outcome decide(struct deliver_slot *s)
     if (s->retention_end_ms > deliver_now_ms()) {
         return PURGE_RESCHEDULED;
     }
-    return intact || (s->verdict.missing && policy.consumers_remove) ? PURGE_DONE : PURGE_KEPT;
+    return intact || was_collected(s, &owner) ? PURGE_DONE : PURGE_KEPT;
 }
 
 static void purge_run(struct deliver_slot *s)
@@ -250,13 +334,13 @@ static int purge_done(struct deliver_slot *s, bool *again, struct err *e)
         return delivery_index_purged(s->d->index, s->work.package_id, now_ms / 1000, e);
     }
     if (s->purge == PURGE_RESCHEDULED) {
-        struct retention_policy policy;
+        struct owner owner;
         if (requested) {
             log_line(LOG_INFO, "deliver", "%.*s is intact at the destination", DELIVER_SHORT_ID,
                      label);
         }
         /* On this thread, so that no pass over changed settings comes between. */
-        int64_t due_ms = read_retention(s, &policy) == 0 ? s->retention_end_ms : now_ms;
+        int64_t due_ms = read_owner(s, &owner) == 0 ? s->retention_end_ms : now_ms;
         return purge_schedule_set(s->d->index, s->work.package_id, due_ms, now_ms,
                                   requested || s->work.restored, e);
     }

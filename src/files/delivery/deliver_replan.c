@@ -6,7 +6,6 @@
 #include "base/log.h"
 #include "files/delivery/deliver_folder.h"
 #include "files/delivery/deliver_internal.h"
-#include "files/package/deleted_project.h"
 #include "files/package/replan.h"
 #include "store/destination/destination.h"
 
@@ -21,10 +20,8 @@ static int revise(struct deliver *d, const struct delivery_work *work, struct de
 
     if (r == 0) {
         first.accepted_at = receipt.accepted_at; /* {{DATE}} is the receipt's, as in a build */
-        r = deleted_project_check_file(d->options->data, first.project, first.accepted_at, e);
-    }
-    if (r == 0) {
-        r = artifact_sinks_read(&d->sinks, slice_cstr(first.project), &settings, e);
+        r = artifact_sinks_read_owner(&d->sinks, first.project, first.accepted_at, &settings,
+                                      nullptr, e);
     }
     if (r == 0) {
         r = deliver_folder_fill(d->uploads, first.object_id, work->plan.members > 0, &settings, e);

@@ -60,6 +60,7 @@ static int act(struct asking *a, const struct request *request)
 
     switch (request->kind) {
     case REQUEST_RETRY:
+    case REQUEST_RESEND:
         r = delivery_index_ask(a->d->index, request->object_id, deliver_now_ms(), &found, a->e);
         break;
     case REQUEST_IDENTITY:
@@ -139,10 +140,16 @@ static int each(void *ctx, const char *name)
         a->r = given_up_remove(a->d->index, a->d->options->data, request.object_id, a->e);
         a->d->news = a->d->choose_now = true;
     } else if (known) {
-        if (request.kind == REQUEST_RETRY && !ready_to_retry(a->d, request.object_id)) {
+        bool resends = request.kind == REQUEST_RESEND;
+
+        a->r = resends ? recheck_resend(a->d->index, a->d->options->data, request.object_id,
+                                        deliver_now_ms(), a->e)
+                       : 0;
+        if (a->r == 0 && (resends || request.kind == REQUEST_RETRY) &&
+            !ready_to_retry(a->d, request.object_id)) {
             return 0; /* the file stays for a later pass */
         }
-        a->r = act(a, &request);
+        a->r = a->r != 0 ? a->r : act(a, &request);
     } else {
         deliver_shown(shown, name);
         log_line(LOG_WARN, "deliver", REQUESTS_FOLDER "/%s is not a recognized request", shown);

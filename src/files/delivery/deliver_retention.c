@@ -57,6 +57,7 @@ static int poll_settings(struct deliver *d, struct err *e)
     state->settings = checksum;
     state->current = true;
     deliver_follow_begin(d);
+    d->disks.due_ns = 0;
     return purge_schedule_projects(d->index, &state->queue, e);
 }
 

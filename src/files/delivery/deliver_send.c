@@ -199,25 +199,27 @@ static void use_current_retention(struct deliver_slot *s)
     s->work.plan.retention_ms = retention_effective_ms(&policy, s->work.plan.retention_ms);
 }
 
-static int note_verified(struct deliver_slot *s, struct err *e)
+void deliver_log_verified(const struct deliver_slot *s)
 {
     const struct delivery_plan *p = &s->work.plan;
     uint64_t took_ms = (os_clock_mono_ns() - s->first_ns) / NS_PER_MS;
+    char place[DELIVER_PATH_BYTES + 2 * DELIVERY_NAME_MAX], shown[DELIVER_SHOWN_MAX];
 
+    (void)snprintf(place, sizeof place, "%s/%s/%s",
+                   p->to.directory[0] != '\0' ? p->to.directory : p->to.sink, p->identifier,
+                   p->file[0].name);
+    deliver_shown(shown, place);
+    log_line(LOG_INFO, "deliver",
+             "%.*s is delivered and verified: %s, %llu bytes, %llu ms, attempt %u",
+             DELIVER_SHORT_ID, delivery_plan_label(p), shown, (unsigned long long)p->file[0].size,
+             (unsigned long long)took_ms, s->attempt);
+}
+
+static int note_verified(struct deliver_slot *s, struct err *e)
+{
     use_current_retention(s);
-    int r = delivery_index_verified(s->d->index, p, now_s(), e);
-    if (r == 0) {
-        char place[DELIVER_PATH_BYTES + 2 * DELIVERY_NAME_MAX], shown[DELIVER_SHOWN_MAX];
-        (void)snprintf(place, sizeof place, "%s/%s/%s",
-                       p->to.directory[0] != '\0' ? p->to.directory : p->to.sink, p->identifier,
-                       p->file[0].name);
-        deliver_shown(shown, place);
-        log_line(LOG_INFO, "deliver",
-                 "%.*s is delivered and verified: %s, %llu bytes, %llu ms, attempt %u",
-                 DELIVER_SHORT_ID, delivery_plan_label(p), shown,
-                 (unsigned long long)p->file[0].size, (unsigned long long)took_ms, s->attempt);
-    }
-    return r;
+    s->logs_verified = true;
+    return delivery_index_verified(s->d->index, &s->work.plan, now_s(), e);
 }
 
 static int note_retry(struct deliver_slot *s, struct err *e)

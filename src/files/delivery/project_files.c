@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "files/ledger/ledger.h"
+#include "files/package/delivery.h"
 #include "files/package/delivery_reader.h"
 #include "files/package/file_deletion.h"
 #include "files/package/given_up.h"
@@ -32,8 +33,15 @@ struct sweep {
     struct err *e;
 };
 
-int project_files_count(const struct project_files *p, struct project_files_left *out,
-                        struct err *e)
+struct upload_found {
+    struct file_deletion deletion;
+    bool given_up, adopted, has_bytes;
+    int64_t bytes;
+};
+
+/* The index lists all files that Tallyman has delivered. */
+static int count_indexed(const struct project_files *p, struct project_files_left *out,
+                         struct err *e)
 {
     enum { FILES, LOCAL, LOCAL_BYTES, KEPT, UNSENT, COLUMNS };
     int64_t totals[COLUMNS] = {}, version = 0;
@@ -135,10 +143,9 @@ static int list_indexed(const struct project_files *p, struct buf *files, struct
     if (r == 0 && db != nullptr) {
         const struct sql_arg *args =
             SQL_ARGS(NAMED_TEXT(":project", slice_cstr(p->project)), NAMED_INT(":after", p->after),
-                     NAMED_INT(":limit", PENDING_MAX));
+                     NAMED_INT(":discards", p->discards), NAMED_INT(":limit", PENDING_MAX));
 
-        r = sql_parts_each(db, &parts, "{{files without a local copy}}", args, copy_indexed, files,
-                           e);
+        r = sql_parts_each(db, &parts, "{{files to delete}}", args, copy_indexed, files, e);
     }
     sqlite3_close(db);
     return r;
@@ -186,15 +193,13 @@ static void describe(const struct project_files *p, const char *id, const struct
     delivery_package_id(&file, out->package_id);
 }
 
-/* The index never lists files that were given up, or that Canner delivered. Any other file that it
- * lacks is about to be indexed again. */
-static int delete_unindexed(void *ctx, const struct upload_seen *seen)
+/* Returns 1 for an accepted file of the project, 0 for any other upload, or an error. */
+static int read_upload(struct sweep *s, const struct upload_seen *seen, struct upload_found *out)
 {
-    struct sweep *s = ctx;
     const struct project_files *p = s->p;
-    char bytes[sizeof "uploads/" + UPLOAD_ID_LEN];
-    struct file_deletion deletion;
+    char path[UPLOADS_PATH_MAX];
     struct upload_info info;
+    struct os_stat st = {};
 
     if (seen->kind != UPLOAD_ACCEPTED) {
         return 0;
@@ -203,23 +208,72 @@ static int delete_unindexed(void *ctx, const struct upload_seen *seen)
     if (r != 0 || strcmp(info.project, p->project) != 0) {
         return r == ERR_NOT_FOUND || r == ERR_CORRUPT ? 0 : r; /* it names no project */
     }
-    describe(p, seen->id, &info, &deletion);
-    if ((int64_t)deletion.accepted_at <= p->after) {
-        return 0;
+    describe(p, seen->id, &info, &out->deletion);
+    upload_path(p->uploads, path, seen->id, "");
+    out->given_up = given_up_has(p->data, seen->id);
+    out->adopted = info.adopted[0] != '\0';
+    out->has_bytes = os_stat(path, &st) != -ENOENT;
+    out->bytes = (int64_t)st.size;
+    return (int64_t)out->deletion.accepted_at > p->after;
+}
+
+/* The index never lists files that were given up, or that Canner delivered. Any other file that it
+ * lacks is about to be indexed again. */
+static int delete_unindexed(void *ctx, const struct upload_seen *seen)
+{
+    struct sweep *s = ctx;
+    struct upload_found file;
+    int r = read_upload(s, seen, &file);
+
+    if (r <= 0) {
+        return r;
     }
     s->left->files++;
-    (void)snprintf(bytes, sizeof bytes, "uploads/%s", seen->id);
-    bool adopted = info.adopted[0] != '\0';
-    if (given_up_has(p->data, seen->id) || (adopted && os_is_missing(p->data, bytes))) {
-        r = s->pending >= PENDING_MAX ? 0 : mark(s, &deletion, s->e);
+    if (file.given_up || (file.adopted && (!file.has_bytes || s->p->discards))) {
+        r = s->pending >= PENDING_MAX ? 0 : mark(s, &file.deletion, s->e);
         return r != 0 || s->pending >= PENDING_MAX ? r : request_removal(s, seen->id, s->e);
     }
     s->left->local++;
-    if (adopted) {
+    if (file.adopted) {
         s->left->kept++;
         memcpy(s->left->unchecked, seen->id, sizeof s->left->unchecked);
     }
     return 0;
+}
+
+/* A file that was given up after its delivery stays in the index. */
+static int count_unindexed(void *ctx, const struct upload_seen *seen)
+{
+    struct sweep *s = ctx;
+    struct delivery_view view = {};
+    struct upload_found file;
+    int r = read_upload(s, seen, &file);
+
+    if (r <= 0 || (!file.given_up && !file.adopted) || file_is_deleted(s->p->data, seen->id)) {
+        return r < 0 ? r : 0;
+    }
+    r = file.adopted ? 0 : delivery_view_read(s->p->data, slice_cstr(seen->id), &view, s->e);
+    if (r != 0 || (view.known && view.state == DELIVERY_VERIFIED)) {
+        return r;
+    }
+    s->left->files += !view.known;
+    if (file.has_bytes && file.given_up) {
+        s->left->given_up++;
+        s->left->given_up_bytes += file.bytes;
+    } else if (file.has_bytes) {
+        s->left->local++;
+        s->left->kept++;
+        s->left->local_bytes += file.bytes;
+    }
+    return 0;
+}
+
+static int scan_uploads(struct sweep *s, int (*visit)(void *, const struct upload_seen *),
+                        struct err *e)
+{
+    int r = uploads_scan(s->p->uploads, visit, s, e);
+
+    return r != 0 && s->e->code != 0 ? err_set(e, r, "%s", s->e->text) : r;
 }
 
 /* ---- all files ---- */
@@ -246,21 +300,29 @@ static int count_pending(struct sweep *s, struct err *e)
     return r == 0 || r == -ENOENT ? 0 : err_os(e, r, "list", folder);
 }
 
+int project_files_preview(const struct project_files *p, struct project_files_left *out,
+                          struct err *e)
+{
+    struct sweep s = {.p = p, .left = out, .e = &(struct err){}};
+    int r = count_indexed(p, out, e);
+
+    return r != 0 ? r : scan_uploads(&s, count_unindexed, e);
+}
+
 /* A file leaves the index before its request goes, so they are counted in that order. */
 int project_files_delete(const struct project_files *p, struct project_files_left *out,
                          struct err *e)
 {
     struct err unindexed = {};
     struct sweep s = {.p = p, .left = out, .ledger = {.data = p->data}, .e = &unindexed};
-    int r = project_files_count(p, out, e);
+    int r = count_indexed(p, out, e);
 
     r = r != 0 ? r : count_pending(&s, e);
     r = r != 0 ? r : ledger_open(&s.ledger, e);
-    if (r == 0 && out->files > out->local) {
+    if (r == 0 && out->files > (p->discards ? 0 : out->local)) {
         r = delete_indexed(&s, e);
     } else if (r == 0 && out->files == 0 && s.pending == 0) {
-        r = uploads_scan(p->uploads, delete_unindexed, &s, e);
-        r = r != 0 && unindexed.code != 0 ? err_set(e, r, "%s", unindexed.text) : r;
+        r = scan_uploads(&s, delete_unindexed, e);
     } else if (out->files == out->kept) {
         out->files += s.pending;
     }

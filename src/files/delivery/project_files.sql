@@ -15,10 +15,12 @@ SELECT
     SELECT 1 FROM deliveries d WHERE d.package_id = p.package_id AND state IN ('retry_wait', 'parked'))) AS unsent
 {{packages}}
 
--- The members of a package follow each other, and the last one is marked.
--- name: files without a local copy
+-- The members of a package follow each other, and the last one is marked. Of a package that has a local copy, only that
+-- one is listed: the delivery process then deletes the others, each with a request that removes its bytes.
+-- name: files to delete
 SELECT m.package_id, m.object_id, a.accepted_at,
   m.ordinal = (SELECT max(ordinal) FROM package_members l WHERE l.package_id = m.package_id) AS is_last
-FROM (SELECT package_id {{packages}} AND purged_at IS NOT NULL LIMIT :limit) ready
+FROM (SELECT package_id, purged_at {{packages}} AND (purged_at IS NOT NULL OR :discards) LIMIT :limit) ready
   CROSS JOIN package_members m USING (package_id) CROSS JOIN artifacts a USING (object_id)
+WHERE ready.purged_at IS NOT NULL OR is_last
 ORDER BY m.package_id, m.ordinal

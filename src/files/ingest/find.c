@@ -10,6 +10,8 @@
 #include "base/metrics.h"
 #include "files/ingest/internal.h"
 #include "files/ledger/ledger.h"
+#include "files/package/deleted_project.h"
+#include "os/os.h"
 
 static struct slice id_of(const struct op *op)
 {
@@ -108,7 +110,14 @@ int find_open(struct op *op, struct upload **u)
 int find_accept(struct artifact *a, struct upload *u, struct outcome *out)
 {
     struct err e = {0};
-    int r = upload_accept(u, &out->receipt, NULL, &e);
+    int r = deleted_project_admit(a->options.data, u->info.project,
+                                  (int64_t)(os_clock_real_ms() / 1000), &e);
+    if (r == ERR_CONFLICT) {
+        outcome_fail(out, ERR_ACCEPT_FAILED, e.text);
+        return ERR_ACCEPT_FAILED;
+    }
+    /* A damaged cutoff holds up only the delivery, which reports it. */
+    r = r != 0 && r != ERR_CORRUPT ? r : upload_accept(u, &out->receipt, NULL, &e);
     if (r == 0) {
         pending_add(&a->pending, &u->info);
         metric_add(METRIC_ARTIFACT_ACCEPTED, 1);

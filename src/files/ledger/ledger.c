@@ -150,7 +150,7 @@ int ledger_chain_of(const char *data, const char *project, char out[LEDGER_CHAIN
                     struct err *e)
 {
     int64_t cutoff = 0;
-    int r = deleted_project_cutoff(data, project, &cutoff, e);
+    int r = deleted_project_highest_cutoff(data, project, &cutoff, e);
 
     (void)snprintf(out, LEDGER_CHAIN_SIZE, cutoff == 0 ? "%s" : "%s.%lld", project,
                    (long long)cutoff);
@@ -256,17 +256,15 @@ struct look_up {
     struct buf *out;
 };
 
+/* A deleted project's records are in another chain than those of a project with its name. */
 static bool hides_names(const struct look_up *look, struct slice record)
 {
     char project[UPLOAD_PROJECT_MAX + 1] = "";
-    struct slice receipt;
-    uint64_t accepted_at = 0;
+    char chain[LEDGER_CHAIN_SIZE];
 
     (void)json_member_text(record, SLICE("project"), project, sizeof project);
-    if (json_member(record, SLICE("receipt"), &receipt)) {
-        (void)json_field_u64(receipt, "accepted_at", &accepted_at);
-    }
-    return !look->admin && deleted_project_hides_file(look->data, project, (int64_t)accepted_at);
+    return !look->admin && (ledger_chain_of(look->data, project, chain, &(struct err){}) != 0 ||
+                            strcmp(chain, look->entry->chain) != 0);
 }
 
 static void put_without_names(struct buf *out, struct slice record)

@@ -68,8 +68,19 @@ bool deleted_project_hides_file(const char *data, const char *name, int64_t acce
     return deleted_project_check_file(data, name, accepted_at, &(struct err){0}) != 0;
 }
 
-int deleted_project_commit(const char *data, const char *name, int64_t cutoff, bool ends_retention,
-                           struct err *e)
+int deleted_project_highest_cutoff(const char *data, const char *name, int64_t *cutoff,
+                                   struct err *e)
+{
+    int64_t after = 0, through = 0;
+    int r = deleted_project_cutoff(data, name, cutoff, e);
+
+    r = r != 0 ? r : retention_ended_range(data, name, &after, &through, e);
+    *cutoff = MAX(*cutoff, through);
+    return r;
+}
+
+/* Writers share a temporary name, so they hold given_up_lock. */
+static int write_cutoff(const char *data, const char *name, int64_t cutoff, struct err *e)
 {
     char folder[PATH_BYTES], temporary[PATH_BYTES], path[PATH_BYTES], text[CUTOFF_BYTES];
 
@@ -77,11 +88,43 @@ int deleted_project_commit(const char *data, const char *name, int64_t cutoff, b
     make_path(temporary, data, ".new");
     make_path(path, data, name);
     (void)snprintf(text, sizeof text, "%lld\n", (long long)cutoff);
+    return upload_commit_file(temporary, path, folder, slice_cstr(text), e);
+}
+
+int deleted_project_commit(const char *data, const char *name, int64_t cutoff, bool ends_retention,
+                           struct err *e)
+{
+    char folder[PATH_BYTES];
+    int lock = -1;
+
+    make_path(folder, data, "");
     int r = os_mkdir_exist_ok(folder, UPLOAD_DIR_MODE);
     r = r != 0 ? r : os_sync_dir(data);
-    r = r != 0 ? err_os(e, r, "create", folder)
-               : retention_record_deletion(data, name, cutoff, ends_retention, e);
-    return r != 0 ? r : upload_commit_file(temporary, path, folder, slice_cstr(text), e);
+    r = r != 0 ? err_os(e, r, "create", folder) : given_up_lock(data, &lock, e);
+    r = r != 0 ? r : retention_record_deletion(data, name, cutoff, ends_retention, e);
+    r = r != 0 ? r : write_cutoff(data, name, cutoff, e);
+    given_up_unlock(lock);
+    return r;
+}
+
+int deleted_project_admit(const char *data, const char *name, int64_t accepted_at, struct err *e)
+{
+    int64_t cutoff = 0, after = 0, through = 0;
+    int lock = -1, r = deleted_project_cutoff(data, name, &cutoff, e);
+
+    if (r != 0 || accepted_at > cutoff) {
+        return r;
+    }
+    r = retention_ended_range(data, name, &after, &through, e);
+    if (r == 0 && (through < cutoff || accepted_at <= after)) {
+        return err_set(e, ERR_CONFLICT,
+                       "the server's clock is behind the deletion of an earlier project with this "
+                       "ID, whose files remain; correct the clock, or use another project ID");
+    }
+    r = r != 0 ? r : given_up_lock(data, &lock, e);
+    r = r != 0 ? r : write_cutoff(data, name, after, e);
+    given_up_unlock(lock);
+    return r;
 }
 
 /* ---- undelivered files ---- */
@@ -163,11 +206,13 @@ int deleted_project_check_delivered(const char *data, struct uploads *uploads, c
                         .project = name,
                         .uploads = uploads,
                         .newest = (int64_t)(os_clock_real_ms() / 1000)};
+    int64_t highest = 0;
     int r = deleted_project_cutoff(data, name, &scan.previous_cutoff, e);
 
+    r = r != 0 ? r : deleted_project_highest_cutoff(data, name, &highest, e);
     r = r != 0 ? r : uploads_scan(uploads, count_file, &scan, e);
     delivery_look_close(scan.index);
-    *cutoff = MAX(scan.newest, scan.previous_cutoff == CUTOFF_STUCK ? 0 : scan.previous_cutoff);
+    *cutoff = MAX(scan.newest, highest == CUTOFF_STUCK ? 0 : highest + 1);
     if (scan.error.code != 0) {
         *e = scan.error;
     }

@@ -2,7 +2,11 @@
  *
  * Receipts, plans and proofs never change, and they know a project only by name. So
  * DATA/deleted-projects/NAME holds a cutoff in Unix seconds: a file accepted at or before it
- * belongs to no current project. All calls block. */
+ * belongs to no current project.
+ *
+ * A clock that is set back would put new files behind the cutoff. But a deletion frees the name only
+ * after it has deleted each file by its ID, so the cutoff can then be lowered to where it stood
+ * before. Only deletions by releases before 0.12.0 left files. All calls block. */
 #ifndef ARTIFACT_PACKAGE_DELETED_PROJECT_H
 #define ARTIFACT_PACKAGE_DELETED_PROJECT_H
 
@@ -16,6 +20,13 @@
 /* *cutoff is 0 if no project of that name was deleted. */
 int deleted_project_cutoff(const char *data, const char *name, int64_t *cutoff,
                            struct err *e) MUST_CHECK;
+/* The highest that it has been, which is another value after each deletion. */
+int deleted_project_highest_cutoff(const char *data, const char *name, int64_t *cutoff,
+                                   struct err *e) MUST_CHECK;
+/* For a file of a project that is not being deleted: durably lowers a cutoff that would cover it.
+ * ERR_CONFLICT if the files of an earlier project may be in the way. */
+int deleted_project_admit(const char *data, const char *name, int64_t accepted_at,
+                          struct err *e) MUST_CHECK;
 /* ERR_NOT_FOUND if a file accepted at that time belongs to a deleted project. */
 int deleted_project_check_file(const char *data, const char *name, int64_t accepted_at,
                                struct err *e) MUST_CHECK;

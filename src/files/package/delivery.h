@@ -161,12 +161,18 @@ struct artifact_sinks {
     const char *data;
     pthread_mutex_t lock;
     struct sqlite3 *db;
+    struct sqlite3_stmt *find; /* prepared once for each connection */
     uint64_t opened_ns;
 };
 #define ARTIFACT_SINKS_OF(directory) \
     ((struct artifact_sinks){.data = (directory), .lock = PTHREAD_MUTEX_INITIALIZER})
 int artifact_sinks_read(struct artifact_sinks *from, struct slice project,
                         struct artifact_sink *out, struct err *e) MUST_CHECK;
+/* The settings of the project that owns a file which was accepted at that time. A deleted project
+ * owns its files until its deletion ends; *deleting says so, and may be nullptr. ERR_NOT_FOUND if
+ * the owner is gone, whoever has its name now. */
+int artifact_sinks_read_owner(struct artifact_sinks *from, const char *project, int64_t accepted_at,
+                              struct artifact_sink *out, bool *deleting, struct err *e) MUST_CHECK;
 /* Closes a connection that is at least this old. The server may replace the file, or need it alone.
  * Returns whether one stays open. */
 bool artifact_sinks_close(struct artifact_sinks *from, uint64_t age_ms);

@@ -156,6 +156,20 @@ void delivery_index_release_project(struct delivery_index *ix, const char *proje
     }
 }
 
+bool delivery_index_release_holds_of(struct delivery_index *ix, const char *package_id)
+{
+    bool released = false;
+
+    for (struct index_hold *h = ix->hold; h < ix->hold + DELIVERY_HOLDS_MAX; h++) {
+        if (h->until_ms != 0 && h->scope != DELIVERY_SCOPE_FAR_END &&
+            strcmp(h->package_id, package_id) == 0) {
+            h->until_ms = 0;
+            released = true;
+        }
+    }
+    return released;
+}
+
 int64_t index_held_project_ms(const struct delivery_index *ix, const char *project, int64_t now_ms)
 {
     for (size_t i = 0; i < DELIVERY_UNDER_WAY_MAX; i++) {

@@ -13,7 +13,8 @@
  * State table of a delivery (D: the step is synced before the next begins):
  *
  *   pending, retry_wait   claim      -> sending     D, before the first byte is sent
- *   sending               sent       -> sent        D, after the destination has synced
+ *   sending               sent       -> sent        D, after the destination has synced; skipped
+ *                                                   for a small copy in a directory
  *   sending, sent         verified   -> verified    D, after the destination was read back
  *   sending, sent         failed     -> retry_wait  D, due after the backoff
  *   sending, sent         refused    -> parked      D

@@ -14,8 +14,8 @@ static const struct problem_kind kinds[KINDS] = {
     [MISSING] = {"file_copy_missing", "Delivered files are missing at the destination",
                  "Send them again with `tallyman park retry --all --kept`. If consumers remove "
                  "delivered files, run `tallyman project set ID --consumers-remove`; after a "
-                 "restore, also confirm that they collected these with `tallyman sinks resume "
-                 "--reviewed`",
+                 "restore or a change of disk, also confirm that they collected these with "
+                 "`tallyman sinks resume --reviewed`",
                  false},
     [CHANGED] = {"file_copy_changed", "Delivered files have changed at the destination",
                  "See `tallyman park list --kept`, move the changed files away, then run `tallyman "
@@ -67,7 +67,7 @@ static int raise_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
     problem_raise(kind_of(row), project, "%lld local %s (%lld bytes) %s", files,
                   files == 1 ? "file" : "files", (long long)sqlite3_column_int64(row, COLUMN_BYTES),
                   sqlite3_column_int(row, COLUMN_IS_UNCONFIRMED) != 0
-                      ? "not confirmed at the destination since a restore"
+                      ? "not confirmed at the destination since a restore or a change of disk"
                       : "kept past the retention");
     return 0;
 }

@@ -1,8 +1,13 @@
 /* The state is in next_attempt_ms, which a verified delivery does not otherwise need. */
 #include "files/package/recheck.h"
 
+#include <stdio.h>
+
 #include "files/package/delivery_index_internal.h"
+#include "files/package/delivery_reader.h"
 #include "files/package/kept_copies.h"
+#include "files/package/proof.h"
+#include "files/package/purge_schedule.h"
 #include "files/package/request.h"
 #include "os/file.h"
 #include "store/sql.h"
@@ -11,6 +16,10 @@
 #define TO_CHECK                                          \
     " FROM deliveries d JOIN packages USING (package_id)" \
     " WHERE d.state = 'verified' AND sink = 'directory' AND purged_at IS NULL"
+#define MARK(condition)                                           \
+    "UPDATE deliveries SET next_attempt_ms = " INDEX_RESTORED_DUE \
+    " WHERE next_attempt_ms <> " INDEX_CHECK_REQUESTED            \
+    " AND package_id IN (SELECT package_id" TO_CHECK condition ")"
 #define UNCONFIRMED                                              \
     "SELECT package_id FROM deliveries WHERE state = 'verified'" \
     " AND next_attempt_ms = " INDEX_RESTORED_UNCONFIRMED
@@ -41,16 +50,75 @@ int recheck_request_review(const char *data, struct err *e)
     return os_is_missing(data, DELIVERY_FILE) ? 0 : request_put(data, &reviewed, e);
 }
 
+static struct request resend_request(const char *object_id)
+{
+    struct request request = {.kind = REQUEST_RESEND};
+
+    (void)snprintf(request.object_id, sizeof request.object_id, "%s", object_id);
+    return request;
+}
+
+int recheck_request_resend(const char *data, const char *object_id, struct err *e)
+{
+    const struct request request = resend_request(object_id);
+
+    return request_put(data, &request, e);
+}
+
+bool recheck_resend_waits(const char *data, const char *object_id)
+{
+    const struct request request = resend_request(object_id);
+
+    return request_waits(data, &request);
+}
+
+static int take_package_id(void *package_id, struct sqlite3_stmt *row, struct err *)
+{
+    delivery_reader_take(package_id, DELIVERY_PACKAGE_LEN + 1, db_column(row, 0));
+    return 0;
+}
+
+int recheck_resend(struct delivery_index *ix, const char *data, const char *object_id,
+                   int64_t now_ms, struct err *e)
+{
+    char package_id[DELIVERY_PACKAGE_LEN + 1] = "";
+    char proof[sizeof PROOF_FOLDER "/" PROOF_TAIL + DELIVERY_PACKAGE_LEN];
+    int r = sql_each(ix->db,
+                     "SELECT package_id FROM package_members JOIN packages USING (package_id)"
+                     " JOIN deliveries d USING (package_id)"
+                     " WHERE object_id = ?1 AND +d.state = 'verified' AND purged_at IS NULL",
+                     SQL_ARGS(SQL_TEXT(slice_cstr(object_id))), take_package_id, package_id, e);
+
+    if (r != 0 || package_id[0] == '\0') {
+        return r;
+    }
+    if (index_in_progress(ix, package_id)) {
+        return err_set(e, ERR_NOT_READY, "its package is in progress");
+    }
+    (void)snprintf(proof, sizeof proof, PROOF_FOLDER "/%s" PROOF_TAIL, package_id);
+    return os_is_missing(data, proof)
+               ? purge_schedule_redeliver(ix, package_id, now_ms, now_ms, "", e)
+               : 0;
+}
+
 int recheck_begin(struct delivery_index *ix, const char *data, struct err *e)
 {
     if (!request_waits(data, &restored)) {
         return 0;
     }
-    return db_exec(ix->db,
-                   "UPDATE deliveries SET next_attempt_ms = " INDEX_RESTORED_DUE
-                   " WHERE next_attempt_ms <> " INDEX_CHECK_REQUESTED
-                   " AND package_id IN (SELECT package_id" TO_CHECK ")",
-                   e);
+    return db_exec(ix->db, MARK(""), e);
+}
+
+int recheck_directory(struct delivery_index *ix, const char *directory, int64_t *packages,
+                      struct err *e)
+{
+    int r = sql_run(ix->db,
+                    MARK(" AND rtrim(iif(json_valid(plan), plan ->> 'directory', ''), '/')"
+                         " = rtrim(?1, '/')"),
+                    SQL_ARGS(SQL_TEXT(slice_cstr(directory))), e);
+
+    *packages = r == 0 ? sqlite3_changes64(ix->db) : 0;
+    return r;
 }
 
 /* The purge is scheduled first, so that a crash between the two leaves the check due. */

@@ -20,6 +20,7 @@
 /* X(symbol, the end of the name) */
 #define REQUEST_KINDS(X)                              \
     X(RETRY, "retry")                                 \
+    X(RESEND, "resend")     /* see recheck.h */       \
     X(DELETE, "delete")     /* see file_deletion.h */ \
     X(RESTORED, "restored") /* see recheck.h */       \
     X(REVIEWED, "reviewed") /* see recheck.h */       \

@@ -20,6 +20,8 @@
 
 enum { AFTER, THROUGH, MS, RETROACTIVE, CONSUMERS_REMOVE, COLUMNS };
 
+constexpr int64_t ENDED_MS = 1; /* the retention after a deletion; no setting is that short */
+
 /* Leaves *out alone if the project has no destination. */
 static int read_current(struct artifact_sinks *sinks, const char *project,
                         struct retention_policy *out, struct err *e)
@@ -108,6 +110,24 @@ int retention_check_record(const char *data, const char *project, struct err *e)
     return r;
 }
 
+int retention_ended_range(const char *data, const char *project, int64_t *after, int64_t *through,
+                          struct err *e)
+{
+    struct buf text;
+    int r = read_record(data, project, &text, e);
+    struct slice rest = buf_slice(&text);
+
+    *after = *through = 0;
+    for (int64_t line[COLUMNS]; r == 0 && rest.len > 0 && parse_line(&rest, line);) {
+        if (line[MS] == ENDED_MS) {
+            *after = *through == 0 ? line[AFTER] : MIN(*after, line[AFTER]);
+            *through = MAX(*through, line[THROUGH]);
+        }
+    }
+    buf_free(&text);
+    return r;
+}
+
 /* A line that reached beyond the cutoff would give its policy to a later project's files. Version
  * 0.10.0 and earlier wrote such lines with CUTOFF_STUCK, and an empty one for each retry. */
 static void put_line(struct buf *text, const int64_t line[COLUMNS], int64_t cutoff)
@@ -136,8 +156,10 @@ int retention_record_deletion(const char *data, const char *project, int64_t cut
         r = 0;
     }
     if (ends) {
-        rules.current = (struct retention_policy){
-            .known = true, .retroactive = true, .consumers_remove = p->consumers_remove, .ms = 1};
+        rules.current = (struct retention_policy){.known = true,
+                                                  .retroactive = true,
+                                                  .consumers_remove = p->consumers_remove,
+                                                  .ms = ENDED_MS};
     }
     r = r != 0 ? r : read_deleted(data, project, &rules, e);
     struct slice earlier = buf_slice(&rules.deleted);
@@ -194,6 +216,9 @@ struct retention_policy retention_policy_of(const struct retention_rules *rules,
     struct slice rest = buf_slice(&rules->deleted);
     int64_t line[COLUMNS];
 
+    if (accepted_at > rules->cutoff) { /* lines reach beyond a cutoff that was lowered */
+        return rules->current;
+    }
     while (rest.len > 0 && parse_line(&rest, line)) {
         if (accepted_at > line[AFTER] && accepted_at <= line[THROUGH]) {
             return (struct retention_policy){.known = true,
@@ -202,7 +227,7 @@ struct retention_policy retention_policy_of(const struct retention_rules *rules,
                                              .ms = line[MS]};
         }
     }
-    return accepted_at > rules->cutoff ? rules->current : (struct retention_policy){0};
+    return (struct retention_policy){0};
 }
 
 int retention_policy_read(struct artifact_sinks *sinks, const struct delivery_artifact *file,
@@ -232,6 +257,9 @@ int64_t retention_end_ms(int64_t verified_at, int64_t retention_ms)
 {
     int64_t end_ms = (verified_at + 1) * 1000;
 
+    if (retention_ms == ENDED_MS) { /* also if the clock was set back since the verification */
+        return MIN(end_ms, (int64_t)os_clock_real_ms());
+    }
     return retention_ms < 0 || retention_ms > RETENTION_NEVER - end_ms ? RETENTION_NEVER
                                                                        : end_ms + retention_ms;
 }

@@ -40,13 +40,17 @@ int retention_policy_read(struct artifact_sinks *sinks, const struct delivery_ar
 
 /* A package's retention, given the one in its plan; -1 means forever. */
 int64_t retention_effective_ms(const struct retention_policy *policy, int64_t planned_ms);
-/* Its end in Unix milliseconds, or RETENTION_NEVER. */
+/* Its end in Unix milliseconds, or RETENTION_NEVER. One that a deletion ended is always over. */
 int64_t retention_end_ms(int64_t verified_at, int64_t retention_ms);
 
 /* Durably records the settings of a project that is being deleted, for files up to `cutoff`. With
  * `ends`, their retention is over. */
 int retention_record_deletion(const char *data, const char *project, int64_t cutoff, bool ends,
                               struct err *e) MUST_CHECK;
+/* Deletions that ended the retention covered the files accepted in (*after, *through]. Both are 0
+ * if there was none. */
+int retention_ended_range(const char *data, const char *project, int64_t *after, int64_t *through,
+                          struct err *e) MUST_CHECK;
 /* ERR_CORRUPT if that record is damaged. */
 int retention_check_record(const char *data, const char *project, struct err *e) MUST_CHECK;
 

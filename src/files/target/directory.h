@@ -9,4 +9,6 @@
 
 extern const struct artifact_adapter artifact_directory;
 
+constexpr uint64_t DIRECTORY_SMALL_BYTES = 128U << 10; /* a copy below it is verified at once */
+
 #endif

@@ -30,6 +30,7 @@ enum archive_seen {
 
 struct archive_item {
     bool exists, dark;
+    bool being_created;  /* the only thing that is known of it */
     bool halted;         /* a task has failed and waits for the Archive's staff */
     unsigned tasks;      /* that are pending */
     uint64_t size_bytes; /* of all its files */

@@ -1,6 +1,7 @@
 /* internet_archive_look: what the Archive knows of an item, and whether it takes uploads now.
  *
- * The metadata API answers an item that nobody made with {} and 200. It lags behind the uploads, by
+ * The metadata API answers an item that nobody made with {} and 200. Without extended_err, it does
+ * the same for one whose servers are offline. It lags behind the uploads, by
  * minutes or hours, so that a file which is not in it is not known to be absent. Values are texts,
  * numbers or lists, as it comes. An answer that is larger than the bound cannot be read, and will
  * not become smaller: a person has to choose another item. Where there is an answer and it does not
@@ -18,6 +19,9 @@
 #define LOOK_ANSWER_MS  60000
 #define LIMIT_ANSWER_MS 12000
 #define NUMBER_MAX      20
+
+/* Values of `errcode` in the metadata API's extended errors. */
+enum : uint64_t { ITEM_BEING_CREATED = 101, ITEM_NOT_LOCATED = 103, ITEM_DELETED = 104 };
 
 /* ---- reading ---- */
 
@@ -128,6 +132,16 @@ int archive_item_read(struct slice text, const struct artifact_job *job, struct 
     if (r != 0 || json_type_of(all) != JSON_OBJECT) {
         return err_set(e, ERR_JSON, "the item's metadata response is not a JSON object");
     }
+    uint64_t code = member_number(all, SLICE("errcode"));
+    if (code == ITEM_NOT_LOCATED || code == ITEM_DELETED) {
+        return 0;
+    }
+    if (code != 0) {
+        out->being_created = code == ITEM_BEING_CREATED;
+        return err_set(e, ERR_JSON, "the Archive %s (error %llu)",
+                       out->being_created ? "is still creating it" : "cannot read it now",
+                       (unsigned long long)code);
+    }
     if (json_member(all, SLICE("error"), &v)) {
         return err_set(e, ERR_JSON, "the item's metadata response is an error");
     }
@@ -163,7 +177,8 @@ bool archive_look(struct archive *a)
     struct err e = {0};
     bool ok;
 
-    buf_printf(&url, "%s/metadata/%s", a->job->endpoints->archive_metadata, a->job->identifier);
+    buf_printf(&url, "%s/metadata/%s?extended_err=1", a->job->endpoints->archive_metadata,
+               a->job->identifier);
     buf_put_char(&url, '\0');
     ok = archive_get(a, &url, LOOK_ANSWER_MS, ARCHIVE_LOOK_BYTES, ARTIFACT_DOUBT,
                      "cannot check the item", &answer);
@@ -178,8 +193,8 @@ bool archive_look(struct archive *a)
                          "", "cannot check the item: the Archive returned %u%s", answer.status,
                          answer.complete ? "" : ", truncated");
     } else if (ok && archive_item_read(buf_slice(&answer.body), a->job, &a->item, &e) != 0) {
-        ok = archive_say(a, ARTIFACT_RETRY, ARTIFACT_DOUBT, MINUTE_MS, "",
-                         "cannot check the item: %s", e.text);
+        ok = archive_say(a, ARTIFACT_RETRY, a->item.being_created ? ARTIFACT_ITEM : ARTIFACT_DOUBT,
+                         MINUTE_MS, "", "cannot check the item: %s", e.text);
     } else if (ok && a->item.dark) {
         ok = archive_say(a, ARTIFACT_PARKED, ARTIFACT_ITEM, 0,
                          "ask info@archive.org why; or give the project another identifier",

@@ -350,13 +350,13 @@ static int get_destination(struct store *s, int64_t project, struct artifact_sin
     return r;
 }
 
-/* The id's project's name; ERR_NOT_FOUND. */
-static int project_name(struct store *s, int64_t project, char out[PROJECT_NAME_MAX + 1],
-                        struct err *e)
+#define NAME_OF_ANY_PROJECT "SELECT name FROM projects WHERE id = ?1"
+
+static int select_name(struct store *s, const char *sql, int64_t project,
+                       char out[PROJECT_NAME_MAX + 1], struct err *e)
 {
     struct sqlite3_stmt *st = NULL;
-    int r = db_prepare(s->db, "SELECT name FROM projects WHERE id = ?1 AND " PROJECT_IS_LIVE("id"),
-                       &st, e);
+    int r = db_prepare(s->db, sql, &st, e);
 
     if (r == 0) {
         db_bind_int(st, 1, project);
@@ -373,6 +373,13 @@ static int project_name(struct store *s, int64_t project, char out[PROJECT_NAME_
     }
     sqlite3_finalize(st);
     return r;
+}
+
+/* The id's project's name; ERR_NOT_FOUND. */
+static int project_name(struct store *s, int64_t project, char out[PROJECT_NAME_MAX + 1],
+                        struct err *e)
+{
+    return select_name(s, NAME_OF_ANY_PROJECT " AND " PROJECT_IS_LIVE("id"), project, out, e);
 }
 
 int control_check_project(struct store *s, int64_t project, struct err *e)
@@ -400,7 +407,7 @@ int control_set_artifacts(struct store *s, int64_t project, struct slice changes
     struct artifact_sink to;
     struct buf text;
     char name[PROJECT_NAME_MAX + 1];
-    int r = project_name(s, project, name, e);
+    int r = select_name(s, NAME_OF_ANY_PROJECT, project, name, e); /* a deletion still uses them */
 
     ensure(s->in_job);
     if (r == 0) {

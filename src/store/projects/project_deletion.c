@@ -87,7 +87,8 @@ bool project_deletion_covers(const char *table)
     " project IN (SELECT project FROM artifact_projects),"                                 \
     " project IN (SELECT project FROM delivery_state)," PROJECT_IS_RESTORED("project") "," \
     REVIEW_HAS(REVIEW_DELETE, "project") "," REVIEW_HAS(REVIEW_ABANDON, "project") ","     \
-    " ifnull((SELECT value FROM meta WHERE meta.name = 'files_after_' || project), -1)"    \
+    " ifnull((SELECT value FROM meta WHERE meta.name = 'files_after_' || project), -1),"   \
+    REVIEW_HAS(DELETION_DISCARD, "project")                                                \
     " FROM project_deletions"
 // clang-format on
 
@@ -114,6 +115,7 @@ static int read_deletion(void *ctx, struct sqlite3_stmt *row, struct err *e)
     d->reviewed = sqlite3_column_int(row, 8) != 0;
     d->abandons_events = sqlite3_column_int(row, 9) != 0;
     d->files_after = sqlite3_column_int64(row, 10);
+    d->discards_files = sqlite3_column_int(row, 11) != 0;
     return 1;
 }
 

@@ -10,6 +10,7 @@
 
 #define PROJECT_IS_LIVE(id) id " NOT IN (SELECT project FROM project_deletions)"
 #define DELETION_FIRST_STEP "uploads"
+#define DELETION_DISCARD    "discard" /* a decision for review_decide */
 /* Starts the error of a step that waits for the operator. */
 /* It is a stored marker, so its text must never change. */
 #define DELETION_HELD "needs review: "
@@ -21,6 +22,7 @@ struct project_deletion {
     char error[200]; /* why that step last failed, or "" */
     bool finished, has_files, has_delivered;
     bool restored, reviewed, abandons_events; /* review.h */
+    bool discards_files; /* it deletes local copies without a check; decided as in review.h */
     /* It deletes the files accepted after this Unix time, which its first step sets.
      * -1: none, because a release before 0.12.0 began it. */
     int64_t files_after;

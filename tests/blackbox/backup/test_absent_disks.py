@@ -5,7 +5,7 @@ import subprocess
 import pytest
 from backup_kit import problems
 from file_delivery import running
-from file_steps import delivered, restore
+from file_steps import delivered, problems as problems_of, restore
 from file_systems import mounts  # noqa: F401
 from waiting import wait_for
 
@@ -170,15 +170,58 @@ def test_the_remedy_fills_a_new_disk(world, name):
     world.mounts.unmount(point)
     waiting = world.accept(place, name="a.bin")
     wait_for(lambda: "mount its disk" in str(world.delivery(waiting)))
-    assert "park retry ID sends one again while its local copy exists" in str(world.delivery(waiting))
+    assert "then gets the earlier files" in str(world.delivery(waiting))
 
     world.mounts.mount(point, world.mounts.image("new"))
     place.mkdir(exist_ok=True)
     (place / "new-disk").touch()
-    world.cli("park", "retry", waiting.id, earlier.id)
+    world.cli("park", "retry", waiting.id)
     wait_for((place / earlier.id).exists)
     for file in waiting, earlier:
         world.check_delivered(file, place)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_new_disk_gets_the_local_copies_without_an_upload(world, restarts):
+    place = world.mounts.mount(world.workdir / "films", world.mounts.image("old"))
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key")
+    elsewhere = world.directory_project()
+    kept, deleted, other = delivered(world, place), delivered(world, place), delivered(world, elsewhere)
+    world.cli("artifact", "delete", deleted.id, "--yes")
+    collect(elsewhere)
+    if restarts:
+        assert world.server.stop() == 0
+    world.mounts.unmount(place)
+    world.mounts.mount(place, world.mounts.image("new"))
+    shutil.rmtree(place / "lost+found", ignore_errors=True)
+    if restarts:
+        world.server.start()
+    wait_for(lambda: "create any file in it" in problems_of(world, place).get("files_held", ""))
+    assert not any(place.iterdir())
+
+    (place / "new-disk").touch()
+    wait_for((place / kept.id).exists)
+    world.check_delivered(kept, place)
+    wait_for(lambda: ("files_held", "films") not in problems(world.server))
+    assert not (place / deleted.id).exists() and not (elsewhere / other.id).exists()
+
+
+def test_a_new_disk_is_not_taken_for_consumers_that_removed_everything(world):
+    place = world.mounts.mount(world.workdir / "films", world.mounts.image("old"))
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key", "--consumers-remove")
+    file = delivered(world, place)
+    world.cli("sinks", "pause")
+    world.cli("project", "set", "films", "--retention", "1s")
+    assert world.server.stop() == 0
+    world.mounts.unmount(place)
+    world.mounts.mount(place, world.mounts.image("new"))
+    (place / "new-disk").touch()
+    world.cli("sinks", "resume")
+    world.server.start()
+    wait_for(lambda: "change of disk" in problems_of(world, place).get("file_copy_missing", ""))
+    world.wait_kept(file, "is missing")
+    world.cli("sinks", "resume", "--reviewed")
+    world.wait_purged(file)
 
 
 def test_an_absent_disk_is_not_taken_for_consumers_that_removed_everything(world):

@@ -143,6 +143,19 @@ def test_the_archive_is_checked_too(world):
     assert world.puts(unreachable) == ["manifest", "payload"]
 
 
+def test_an_item_that_the_archive_cannot_read_is_not_taken_for_collected(world):
+    project = world.archive_project(consumers_remove=True)
+    offline, deleted = world.accept(project), world.accept(project)
+    for file in offline, deleted:
+        world.wait_state(file, "verified")
+    world.archive.offline.add(offline.item)
+    world.archive.faults.append(Fault(on="METADATA", item=deleted.item, status=200, times=1000,
+                                      body=b'{"errcode":104,"error":"Item was deleted"}'))
+    change(world, project, "--retention=1s")
+    world.wait_kept(offline, "cannot be checked: cannot check the item: the Archive cannot read it now (error 102)")
+    world.wait_purged(deleted)
+
+
 def test_kept_copies_are_logged_without_a_status_request(world):
     place = world.directory_project()
     file = delivered(world, place)

@@ -11,6 +11,7 @@ import pytest
 from archive_items import COLLECTION
 from conftest import BINARY
 from fake_archive import Fault, lost_answer
+from deleted_files import Files
 from file_delivery import running
 from warc_packages import warc_files
 from waiting import HANG_SECONDS, wait_for
@@ -191,3 +192,24 @@ def test_rate_limits_hold_every_archive_project(world, request_kind, skip, statu
     world.retry(first)
     for file in (first, second):
         world.wait_state(file, "verified")
+
+
+def test_only_another_place_is_reported_as_a_change_of_destination(world):
+    place = world.directory_project()
+    world.wait_state(world.accept(place, name="a.bin"), "verified")
+    moves = {("--directory", place): False, ("--directory", f"{place}/"): False, ("--sink", "directory"): False,
+             ("--directory", place, "--retention", "9d"): False, ("--directory", world.new_directory()): True}
+    for options, expected in moves.items():
+        output = world.cli("project", "set", place.name, "--dry-run", *options).stdout
+        assert ("delivered files that stay where they are: 1" in output) == expected, options
+
+
+def test_a_hold_ends_with_the_deletion_of_the_file_that_caused_it(make_server, workdir):
+    files = Files(make_server(env={"TALLYMAN_ENGINE": "off"}), workdir)
+    files.place.rmdir()
+    file = files.wait_state(files.upload(), "retry_wait")
+    files.remove(file, "?unverified=true")
+    files.place.mkdir()
+    new = files.upload()
+    wait_for(lambda: "files_held" in files.problems() or (files.place / new.id).exists())
+    assert "files_held" not in files.problems()

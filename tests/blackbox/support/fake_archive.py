@@ -204,6 +204,7 @@ def refusal(error):
 
 class FakeArchive:
     def __init__(self, port=0):
+        self.offline = set()  # items whose servers do not respond
         self.lock = threading.RLock()
         self.ended = threading.Event()
         self.accounts = {"ACCESSKEY": Account("ACCESSKEY", "SECRETKEY", "us@example.org")}
@@ -484,8 +485,11 @@ class FakeArchive:
         item = self.items.get(request.item)
         if request.method == "POST":
             return Reply(403, {"success": False, "error": "this fake does not change metadata"})
-        if item is None or not item.ready:
+        if item is None:
             return Reply(200, {})
+        if not item.ready or item.identifier in self.offline:
+            error = {"errcode": 102 if item.ready else 101, "error": "the item is unavailable"}
+            return Reply(200, error if request.query.get("extended_err") == "1" else {})
         item.settle(look=True)
         value = item.document()
         for part in filter(None, request.key.split("/")):

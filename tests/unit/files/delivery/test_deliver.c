@@ -69,7 +69,7 @@ static void command(const char *what, const char *a, const char *b)
 
 static void make_control(void)
 {
-    char path[120], sql[400];
+    char path[120], sql[600];
     struct sqlite3 *db;
     struct err e = {0};
 
@@ -78,6 +78,8 @@ static void make_control(void)
              "CREATE TABLE projects(id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE);"
              "CREATE TABLE artifact_projects(project INTEGER PRIMARY KEY, sink TEXT NOT NULL,"
              " directory TEXT NOT NULL, settings TEXT NOT NULL);"
+             "CREATE TABLE project_deletions(project, step, finished_ms); CREATE TABLE meta(name, "
+             "value);"
              "INSERT INTO projects VALUES(1, 'demo');"
              "INSERT INTO artifact_projects VALUES(1, 'directory', '%s', '{}')",
              place);

@@ -197,6 +197,7 @@ static inline void fake_serve(void *ctx, struct raw_connection *c)
     (void)pthread_mutex_lock(&f->lock);
     if (strcmp(method, "GET") == 0) {
         if (strncmp(path, "/metadata/", 10) == 0) {
+            path[strcspn(path, "?")] = '\0';
             fake_look(f, c, path + 10);
         } else {
             f->limits++;
