@@ -38,14 +38,17 @@ export function subscriptionTests() {
     const against = (converted, entered) => compareRates({ converted, entered }, { converted: 500, entered: 10000 }, 1);
     assert.deepEqual([against(30, 40), against(1, 1), against(1, 2), against(0, 40)], ['better', 'few', 'few', 'few']);
     assert.equal(compareRates({ converted: 30, entered: 300 }, { converted: 30, entered: 600, moved: 300 }, 1), 'moved');
+    const withDaily = (daily) => compareRates({ converted: 150, entered: 2250 }, { converted: 150, entered: 3000, daily }, 1);
+    assert.deepEqual([0, 50, 1500, 3000].map(withDaily), ['better', 'better', 'daily', 'daily']);
   });
 
   test('a funnel shows the open apart, and says whether variants differ', async () => {
     await post('/batch', { api_key: await server.project('saas'), batch: trials() });
     await server.cli('wait');
     await open(FUNNEL);
-    await see('within the window of 14 days');
-    await see('A longer window would count them.');
+    await see('More were late than converted, so the window may be too short. 35 persons took a step only after the window of 14 days.',
+      page.locator('.card:has(.funnel) .warn'));
+    await audit('funnel-late');
     await click('35 late (17.2%)');
     await see('35 persons', dialog);
     await click('Close');
@@ -58,7 +61,8 @@ export function subscriptionTests() {
     await see('17.2% converted: 35 of 203 persons');
     await choose('Within', '30 days');
     await see('165 dropped off');
-    assert.match(await downloaded('Download funnel CSV'), /"Dropped off","Still open","Median time \(s\)","Late"\n.*\n2,"paid",35,17.2,165,3,1296000,0\n$/);
+    assert.match(await downloaded('Download funnel CSV'), /"Dropped off","Still open","Median time \(s\)","Late","Finished anyway or restarted"\n.*\n2,"paid",35,17.2,165,3,1296000,0,0\n$/);
+    assert.equal(await page.locator('.result').getByText(/late|anyway/i).count(), 0);
     await click('165 dropped off (81.3%)');
     await see('of 165 persons', dialog);
     await click('Close');
@@ -85,7 +89,8 @@ export function subscriptionTests() {
     await shows(rows.locator('td:nth-child(6)'), [...Array(5).fill('0'), '3']);
     assert.equal(await page.getByText('Showing the').count(), 0);
     await audit('funnel-weeks');
-    assert.match((await downloaded('Download funnel by week CSV')).trim(), /^"Started",.*,"Dropped off","Late","Partial days"\n[^]*,0,"0% to 56.2%",3,0,3,0,0,\d?$/);
+    assert.match((await downloaded('Download funnel by week CSV')).trim(), /^"Started",.*,"Dropped off","Late","Partial days","Finished anyway or restarted"\n[^]*,0,"0% to 56.2%",3,0,3,0,0,\d?,0$/);
+    await shows(page.locator('thead th:nth-child(n + 6)'), ['Still open', 'Dropped off']);
     await rows.last().locator('td:nth-child(6)').getByRole('button').click();
     await shows(dialog.getByRole('link'), ['user200', 'user201', 'user202']);
     await click('Close');
@@ -109,6 +114,49 @@ export function subscriptionTests() {
     await click('2 still open (2%)');
     await shows(dialog.locator('td'), ['firm100', 'firm101']);
     await click('Close');
+  });
+
+  test('those who paid anyway or began a new trial have not dropped off', async () => {
+    const stories = { early: { paid: [40.1], trial: [40] }, again: { trial: [40, 2] }, gone: { trial: [40] },
+      slow: { trial: [40], paid: [20] }, quick: { trial: [40], paid: [39] }, fresh: { trial: [1] } };
+    const batch = Object.entries(stories).flatMap(([id, story]) => Object.entries(story).flatMap(([event, times]) =>
+      times.map((days) => ({ event, distinct_id: id, timestamp: ago(days) }))));
+    await post('/batch', { api_key: await server.project('anyway'), batch });
+    await server.cli('wait');
+    const funnel = `projects/anyway/funnels?step=trial&step=paid&timezone=UTC&from=${ago(50).slice(0, 10)}`;
+    await open(`${funnel}&to=${ago(30).slice(0, 10)}`);
+    await see('1 dropped off (20%) · 1 late (20%) · 2 finished anyway or restarted (40%) · median time');
+    await see('Finished anyway: took the last step');
+    await see('Late: 1 person took a step only after the window of 14 days.');
+    assert.equal(await page.locator('.result .warn').count(), 0);
+    await audit('funnel-other');
+    assert.match(await downloaded('Download funnel CSV'), /\n2,"paid",1,20,1,0,86400,1,2\n$/);
+    await click('2 finished anyway or restarted (40%)');
+    await shows(dialog.getByRole('link'), ['again', 'early']);
+    await click('Close');
+    await open(`${funnel}&to=${ago(0).slice(0, 10)}&breakdown=$month`);
+    await shows(page.locator('thead th:nth-child(n + 6)'), ['Still open', 'Dropped off', 'Late', 'Finished anyway or restarted']);
+    await audit('funnel-other-months');
+  });
+
+  test('daily IDs get a calm note, are not open for days, and win no A/B test', async () => {
+    // A tenth of each variant's 300 visitors sign up. Those of control come on three days, and the others on one.
+    const visit = (n, days) => ['$pageview', ...(n % 10 === 0 && days === 3 ? ['signup'] : [])].map((event, at) => ({
+      event, distinct_id: '$posthog_cookieless', timestamp: ago(days - at / 100),
+      properties: { $cookieless_mode: 'device', $ip: `203.0.${n >> 8}.${n & 255}`, $host: 'shop.example', $pathname: '/',
+        $raw_user_agent: 'Browser', $cookieless_extra: `${days}`, variant: n < 300 ? 'control' : 'test' } }));
+    const batch = Array.from({ length: 600 }, (_, n) => (n < 300 ? [3, 4, 5] : [3]).flatMap((days) => visit(n, days))).flat();
+    await post('/batch', { api_key: await server.project('daily'), batch });
+    await server.cli('wait');
+    for (const report of ['trends?count=persons&days=7', 'traffic?days=7', 'funnels?step=$pageview&step=signup&breakdown=variant']) {
+      await open(`projects/daily/${report}`);
+      await page.locator('.loading').first().waitFor({ state: 'detached' });
+      await see('Visitors without a stored ID count once a day. Someone who comes on three days counts three times.');
+      await audit(`daily-${report.split('?')[0]}`);
+      assert.equal(await page.locator('.result .warn').count(), 0);
+    }
+    await see('No verdict against “control”: “test”. Visitors without a stored ID');
+    assert.equal(await page.getByText(/still (convert|open)/).count(), 0);
   });
 
   test('a saved report’s address opens its latest version, and a save over a newer one asks first', async () => {

@@ -31,6 +31,8 @@ const WAITING_REFRESH_MS = 5000;
 const STALE_MS = 60000;
 const SHOWN_MAX = 100;
 const SHOWN_MS = 600000;
+/** As ANALYSIS_DAILY_HINT. A hint that begins with it names no fault. */
+const DAILY_HINT = 'visitors without a stored ID count once a day';
 const LIST = new Intl.ListFormat('en');
 const DAY_AND_TIME = new Intl.DateTimeFormat('en', {
   month: 'short',
@@ -116,10 +118,17 @@ const footLinks = (project, result) =>
 
 /**
  * The server's advice on a result that looks wrong. Viewers cannot act on it.
+ * That daily IDs are counted is normal, and explains the figures to viewers too.
  * @param {Json} result @param {Element[]} [details]
  */
 export function hintNote({ hint }, details = []) {
   if (!hint) return null;
+  if (hint.startsWith(DAILY_HINT))
+    return div(
+      'muted',
+      `${inWords(hint)}. Someone who comes on three days counts three times.`,
+      details,
+    );
   return isShared ? div('', details) : notice(prose(`${inWords(hint)}.`), details);
 }
 

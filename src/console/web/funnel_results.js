@@ -1,7 +1,7 @@
 // A funnel's result: its steps, the comparison of a breakdown's values, or conversion over time.
 import { nothingFound } from './analysis.js';
 import { bar, groupBy, intervalCell, intervalChart } from './chart.js';
-import { card, table } from './components.js';
+import { card, notice, table } from './components.js';
 import { partialColumn, reportCsv } from './csv.js';
 import { showDetails } from './dialog.js';
 import { div, h } from './dom.js';
@@ -13,9 +13,9 @@ import { compareFunnels, intervalText, rateOf } from './rates.js';
 import { personList, personsButton } from './report_persons.js';
 
 /** @typedef {import('./api.js').Json} Json */
-/** @typedef {'dropped' | 'open' | 'late'} Outcome */
+/** @typedef {'dropped' | 'open' | 'late' | 'other'} Outcome */
 /** @typedef {[value: string | null, steps: Json[]]} Funnel */
-/** @typedef {{ catalog: import('./explore.js').Catalog, params: URLSearchParams, request: Json, share: number }} Context */
+/** @typedef {{ catalog: import('./explore.js').Catalog, params: URLSearchParams, request: Json, share: number, window: number }} Context */
 
 const LIST = new Intl.ListFormat('en');
 const LIST_TITLES = {
@@ -23,13 +23,15 @@ const LIST_TITLES = {
   dropped: 'Dropped off before',
   open: 'Still open before',
   late: 'Late for',
+  other: 'Finished anyway or restarted, without counting at',
 };
-/** What became of those who reached only the step before. @type {[Outcome, words: string][]} */
-const OUTCOMES = [
-  ['dropped', 'dropped off'],
-  ['open', 'still open'],
-  ['late', 'late'],
-];
+/** What became of those who reached only the step before. @type {Record<Outcome, string>} */
+const OUTCOMES = {
+  dropped: 'dropped off',
+  open: 'still open',
+  late: 'late',
+  other: 'finished anyway or restarted',
+};
 
 /** @param {Json[]} steps @param {Outcome} outcome @returns {number} */
 const sumOf = (steps, outcome) => steps.reduce((sum, row) => sum + row[outcome], 0);
@@ -41,7 +43,15 @@ const endsOf = (steps) => ({
   dropped: sumOf(steps, 'dropped'),
   open: sumOf(steps, 'open'),
   late: sumOf(steps, 'late'),
+  other: sumOf(steps, 'other'),
 });
+
+/** The outcomes that somebody has. @param {Json[]} steps @param {Outcome[]} order */
+const outcomesIn = (steps, order = ['dropped', 'open', 'late', 'other']) =>
+  order.filter((outcome) => sumOf(steps, outcome) > 0);
+
+/** @param {Outcome} outcome @returns {import('./csv.js').CsvColumn} */
+const outcomeColumn = (outcome) => [capitalize(OUTCOMES[outcome]), (row) => row[outcome]];
 
 /** @param {URLSearchParams} params @param {number} entered @returns {import('./csv.js').CsvColumn[]} */
 const stepColumns = (params, entered) => [
@@ -49,10 +59,11 @@ const stepColumns = (params, entered) => [
   ['Event', ({ event }) => event],
   [`${capitalize(nounOf(params))}s`, ({ persons }) => persons],
   ['Conversion (%)', ({ persons }) => percentOf(persons, entered)],
-  ['Dropped off', ({ dropped }) => dropped],
-  ['Still open', ({ open }) => open],
+  outcomeColumn('dropped'),
+  outcomeColumn('open'),
   ['Median time (s)', (step) => step.median_seconds],
-  ['Late', ({ late }) => late],
+  outcomeColumn('late'),
+  outcomeColumn('other'),
 ];
 
 /** @param {Context} context @param {string} name */
@@ -73,21 +84,44 @@ function stepButton({ catalog, params, request }, text, persons, { value, step, 
 
 /** Those who took the step before, but not this one. @param {Context} context @param {Json} row @param {number} before */
 function losses(context, row, before) {
-  /** @param {number} persons @param {string} words @param {Outcome} who */
-  const part = (persons, words, who) =>
-    stepButton(
-      context,
-      `${number(persons)} ${words} (${percent(persons, before)})`,
-      persons,
-      row,
-      who,
-    );
+  const parts = [
+    ...outcomesIn([row]).map((who) => {
+      const text = `${number(row[who])} ${OUTCOMES[who]} (${percent(row[who], before)})`;
+      return stepButton(context, text, row[who], row, who);
+    }),
+    ...(row.median_seconds === null ? [] : [`median time ${seconds(row.median_seconds)}`]),
+  ];
   return div(
     'muted',
-    OUTCOMES.flatMap(([who, words], at) =>
-      at === 0 || row[who] > 0 ? [at > 0 && ' · ', part(row[who], words, who)] : [],
-    ),
-    row.median_seconds !== null && ` · median time ${seconds(row.median_seconds)}`,
+    parts.flatMap((part, at) => [at > 0 && ' · ', part]),
+  );
+}
+
+/**
+ * Explains a card's late and other. It is a warning if the window hides most conversions.
+ * @param {Context} context @param {Funnel[]} funnels Those of the card.
+ */
+function outcomeNotes({ params, window }, funnels) {
+  const ends = funnels.map(([, steps]) => endsOf(steps));
+  const [late, other] = [sumOf(ends, 'late'), sumOf(ends, 'other')];
+  const converted = ends.reduce((sum, each) => sum + each.converted, 0);
+  const lateText = `${count(late, nounOf(params))} took a step only after the window of ${span(window)}. A longer window would count them.`;
+  return (
+    late + other > 0 &&
+    div(
+      'stack padded',
+      late > converted
+        ? notice(
+            h('strong', {}, 'More were late than converted, so the window may be too short. '),
+            lateText,
+          )
+        : late > 0 && div('muted', `Late: ${lateText}`),
+      other > 0 &&
+        div(
+          'muted',
+          'Finished anyway: took the last step, but skipped one or took them in another order. Restarted: took step 1 again, and that attempt is still running. Neither counts as converted.',
+        ),
+    )
   );
 }
 
@@ -145,6 +179,7 @@ function stepsCard(context, [value, steps]) {
       { class: 'funnel' },
       steps.map((_, at) => stepItem(context, steps, at)),
     ),
+    outcomeNotes(context, [[value, steps]]),
   );
 }
 
@@ -182,6 +217,11 @@ function comparisonCard({ params, share }, funnels) {
         'moved',
         (names) =>
           `No verdict against ${baseline}: ${names}. Some ${nounOf(params)}s started with more than one value, which could explain the difference. Choose a period in which each kept one value.`,
+      ),
+      sentence(
+        'daily',
+        (names) =>
+          `No verdict against ${baseline}: ${names}. Visitors without a stored ID count once a day, so a value that brings them back on more days gets a lower rate. That could explain the difference. Test on visitors who sign in or accept the cookie.`,
       ),
       funnels.some(([, steps]) => sumOf(steps, 'open')) &&
         div('muted', 'Some windows are still open, so this can change.'),
@@ -232,10 +272,11 @@ function timeCard(context, funnels, unit) {
     ['95% interval', certainty],
     [people, ({ entered }) => entered],
     ['Converted', ({ converted }) => converted],
-    ['Still open', ({ open }) => open],
-    ['Dropped off', ({ dropped }) => dropped],
-    ['Late', ({ late }) => late],
+    outcomeColumn('open'),
+    outcomeColumn('dropped'),
+    outcomeColumn('late'),
     ...partialColumn(unit),
+    outcomeColumn('other'),
   ];
   const points = starts.map((start, at) => ({ start, partial_days: charted[at]?.partial_days }));
   /** @type {import('./components.js').Column[]} */
@@ -245,9 +286,14 @@ function timeCard(context, funnels, unit) {
     ['95% interval', certainty, 'number'],
     [people, ({ entered, steps }) => reached(entered, steps[0]), 'number'],
     ['Converted', ({ converted, steps }) => reached(converted, steps.at(-1)), 'number'],
-    ['Still open', ({ steps }) => outcomeButtons(context, steps, 'open'), 'number'],
-    ['Dropped off', ({ steps }) => outcomeButtons(context, steps, 'dropped'), 'number'],
-    ['Late', ({ steps }) => outcomeButtons(context, steps, 'late'), 'number'],
+    ...outcomesIn(rows, ['open', 'dropped', 'late', 'other']).map(
+      /** @returns {import('./components.js').Column} */
+      (who) => [
+        capitalize(OUTCOMES[who]),
+        ({ steps }) => outcomeButtons(context, steps, who),
+        'number',
+      ],
+    ),
   ];
   return card(
     {
@@ -258,17 +304,10 @@ function timeCard(context, funnels, unit) {
     intervalChart(points, unit, [{ name: 'Conversion', values }], firstOpen, (rate) =>
       percent(rate, 100),
     ),
+    outcomeNotes(context, funnels),
     table(columns, rows),
   );
 }
-
-/** @param {Context} context @param {Json} result */
-const lateNote = ({ params }, { steps, window_seconds: window }) =>
-  sumOf(steps, 'late') > 0 &&
-  div(
-    'muted',
-    `Some ${nounOf(params)}s are late: they took a step after the window of ${span(window)}. A longer window would count them.`,
-  );
 
 /** A profile value and the first visit do not depend on a step. @param {Context} context */
 function breakdownCaption({ catalog, request: { breakdown, steps } }) {
@@ -282,15 +321,20 @@ function breakdownCaption({ catalog, request: { breakdown, steps } }) {
 
 /** @param {import('./explore.js').Catalog} catalog @param {Json} result @param {URLSearchParams} params @param {Json} request */
 export function funnelCards(catalog, result, params, request) {
-  const context = { catalog, params, request, share: result.sample_share };
+  const context = {
+    catalog,
+    params,
+    request,
+    share: result.sample_share,
+    window: result.window_seconds,
+  };
   const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
   const unit = TIME_UNITS.get(request.breakdown);
   if (funnels.length === 0) return div('card', nothingFound());
-  const late = lateNote(context, result);
-  if (unit) return div('stack', late, timeCard(context, funnels, unit));
+  if (unit) return div('stack', timeCard(context, funnels, unit));
   const cards = funnels.map((funnel) => stepsCard(context, funnel));
   const caption = breakdownCaption(context);
   return funnels.length > 1
-    ? div('stack', late, caption, comparisonCard(context, funnels), div('halves', cards))
-    : div('stack', late, caption, cards);
+    ? div('stack', caption, comparisonCard(context, funnels), div('halves', cards))
+    : div('stack', caption, cards);
 }

@@ -4,9 +4,10 @@ import { percent } from './format.js';
 /**
  * The counts are those that were read, so a sample's are not scaled up.
  * `moved` is the difference between the first step's moved_in and moved_out, without its sign.
- * @typedef {{ converted: number, entered: number, moved?: number }} Rate
+ * `daily` is the first step's daily_ids.
+ * @typedef {{ converted: number, entered: number, moved?: number, daily?: number }} Rate
  */
-/** @typedef {'better' | 'worse' | 'unclear' | 'few' | 'moved'} Verdict */
+/** @typedef {'better' | 'worse' | 'unclear' | 'few' | 'moved' | 'daily'} Verdict */
 
 const Z_95 = 1.96;
 /** With fewer expected conversions, or fewer expected others, the normal approximation fails. */
@@ -79,7 +80,8 @@ function testDifference(rate, baseline, comparisons) {
 }
 
 /**
- * Persons who moved from one value to another can lower a rate, so a difference must also hold without them.
+ * Persons who moved from one value to another can lower a rate, and so can visitors who count once a day.
+ * So a difference must also hold without them.
  * @param {Rate} rate @param {Rate} baseline @param {number} comparisons
  * @returns {Verdict}
  */
@@ -87,9 +89,14 @@ export function compareRates(rate, baseline, comparisons) {
   const verdict = testDifference(rate, baseline, comparisons);
   if (verdict !== 'better' && verdict !== 'worse') return verdict;
   const [higher, lower] = verdict === 'better' ? [rate, baseline] : [baseline, rate];
-  const entered = Math.max(lower.entered - (lower.moved ?? 0), lower.converted);
-  const holds = testDifference(higher, { ...lower, entered }, comparisons) === 'better';
-  return holds ? verdict : 'moved';
+  /** @param {number} persons */
+  function holdsWithout(persons) {
+    const entered = Math.max(lower.entered - persons, lower.converted);
+    return testDifference(higher, { ...lower, entered }, comparisons) === 'better';
+  }
+  const { moved = 0, daily = 0 } = lower;
+  if (!holdsWithout(moved)) return 'moved';
+  return holdsWithout(moved + daily) ? verdict : 'daily';
 }
 
 /**
@@ -104,6 +111,7 @@ export function compareFunnels(funnels, share) {
     value,
     ...rateOf(steps[steps.length - 1].persons, steps[0].persons, share),
     moved: Math.round(share * Math.abs(steps[0].moved_in - steps[0].moved_out)),
+    daily: Math.round(share * (steps[0].daily_ids ?? 0)),
   }));
   const baseline = rates.find(({ value }) => value === 'control') ?? rates[0];
   const others = rates.filter((rate) => rate !== baseline);

@@ -167,7 +167,7 @@ def test_the_command_names_the_window_and_its_dropped_are_those_that_it_lists(si
 
     table, listing = run(), run("--list-persons", "--dropped", "--persons-limit", "1000")
     heading, _, row = (line.split() for line in table.stdout.splitlines())
-    assert int(row[-2]) > 0 and int(row[-1]) > 0 and heading[-2:] == ["OPEN", "LATE"]
+    assert int(row[-3]) > 0 and int(row[-2]) > 0 and heading[-3:] == ["OPEN", "LATE", "OTHER"]
     assert int(row[heading.index("DROPPED")]) == len(listing.stdout.splitlines()) - 1 > 0
     for result in table, listing:
         assert "only within 14 days of the first; --window-seconds changes" in result.stderr
