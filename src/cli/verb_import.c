@@ -23,6 +23,7 @@ struct run {
     struct import_warnings warnings;
     struct import_effects effects;
     struct import_parquet parquet;
+    struct buf currencies;
     struct import_files files;
     struct import_path paths[ARGS_OPERANDS_MAX];
     size_t path_count;
@@ -76,6 +77,25 @@ static void open_paths(struct run *run, const struct args *args)
     }
 }
 
+/* Stops the run if a check is possible, but has failed. */
+static void report_unchecked(struct run *run)
+{
+    const struct import_project *project = &run->effects.project;
+
+    if (project->refusal.code != 0 && !only_warns(run)) {
+        output_error(VERB, "%s", project->refusal.text);
+        run->files.stopped = true;
+    } else if (project->failed && !only_warns(run)) {
+        output_error(VERB,
+                     "nothing was stored, because this could not be checked: %s; run it again, or "
+                     "add --yes to import without that check",
+                     project->unchecked);
+        run->files.stopped = true;
+    } else if (project->unchecked[0] != '\0' && (run->dry_run || !run->yes)) {
+        output_error(VERB, "not checked: %s", project->unchecked);
+    }
+}
+
 /* Stops the run if the files raise a doubt that nobody settles. */
 static void check_files(struct run *run)
 {
@@ -86,6 +106,11 @@ static void check_files(struct run *run)
         import_paths_check(files, run->paths, run->path_count, !only_warns(run));
     }
     if (files->stopped || only_warns(run)) {
+        return;
+    }
+    report_unchecked(run);
+    if (files->stopped) {
+        messages->doubts = 0;
         return;
     }
     import_effects_settle(&run->effects);
@@ -102,6 +127,7 @@ static void read_inputs(struct run *run)
     files->inspects = only_warns(run);
     import_paths_read(files, run->paths, run->path_count);
     if (files->inspects) {
+        report_unchecked(run);
         import_effects_settle(&run->effects);
     }
     if (files->manifests > 0 && files->manifests == files->files) {
@@ -161,25 +187,20 @@ static int fail(const struct err *e)
     return e->code == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
 }
 
-/* Stops the run if a check is possible, but has failed. */
 static void read_project(struct run *run, const char *path)
 {
-    struct import_project *project = &run->effects.project;
     /* With new IDs, live events of the import's own source are no longer its duplicates. */
-    const char *source = run->options.attempt != NULL ? IMPORT_DEFAULT_SOURCE : run->options.source;
+    bool is_attempt = run->options.attempt != nullptr;
 
-    import_project_read(run->target, path, source, only_warns(run), project);
-    if (project->refusal.code != 0 && !only_warns(run)) {
-        output_error(VERB, "%s", project->refusal.text);
-        run->files.stopped = true;
-    } else if (project->failed && !only_warns(run)) {
-        output_error(VERB,
-                     "nothing was stored, because this could not be checked: %s; run it again, or "
-                     "add --yes to import without that check",
-                     project->unchecked);
-        run->files.stopped = true;
-    } else if (project->unchecked[0] != '\0' && (run->dry_run || !run->yes)) {
-        output_error(VERB, "not checked: %s", project->unchecked);
+    run->effects.project = (struct import_project){
+        .target = run->target,
+        .path = path,
+        .source = is_attempt ? IMPORT_DEFAULT_SOURCE : run->options.source,
+        .only_warns = only_warns(run),
+        .asks_again = is_attempt && strcmp(run->options.source, IMPORT_DEFAULT_SOURCE) != 0};
+    import_project_read(&run->effects.project);
+    if (run->effects.project.failed && !only_warns(run)) {
+        report_unchecked(run);
     }
 }
 
@@ -218,6 +239,7 @@ static int connect_and_import(struct run *run, const struct args *args)
         read_project(run, project_path.ptr);
     } else if (run->dry_run) {
         output_error(VERB, "not checked: the project (%s)", e.text);
+        run->effects.project.failed = true;
     }
     int code = r == 0 || run->dry_run ? import_files(run, args) : fail(&e);
     import_effects_free(&run->effects);
@@ -245,11 +267,13 @@ static int prepare_and_import(struct run *run, const struct args *args)
                                        .totals = &run->totals,
                                        .warnings = &run->warnings,
                                        .effects = &run->effects,
-                                       .parquet = &run->parquet};
+                                       .parquet = &run->parquet,
+                                       .currencies = &run->currencies};
     int code =
         import_options_prepare(&run->options, &e) != 0 ? fail(&e) : connect_and_import(run, args);
     import_parquet_close(&run->parquet);
     buf_free(&run->options.zone.periods);
+    buf_free(&run->currencies);
     buf_free(&preview.example);
     return code;
 }

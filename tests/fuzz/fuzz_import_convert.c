@@ -59,9 +59,14 @@ static bool add_row(void *ctx, const struct import_row *row)
     return r->table.problem == NULL;
 }
 
-static char decimal_mark(void *, size_t column)
+static const struct import_numbers *numbers_of(void *, const struct import_column *column)
 {
-    return ".,"[column % 3];
+    static const struct import_numbers kinds[] = {{.are_amounts = true, .mark = '.'},
+                                                  {.are_amounts = true, .mark = ','},
+                                                  {.are_amounts = true},
+                                                  {}};
+
+    return &kinds[column->index % IMPORT_COUNT(kinds)];
 }
 
 static struct buf read_csv(struct slice text, size_t step)
@@ -70,7 +75,7 @@ static struct buf read_csv(struct slice text, size_t step)
 
     ensure(r != NULL);
     r->table.id_name = "distinct_id";
-    r->table.decimal_mark = decimal_mark;
+    r->table.numbers_of = numbers_of;
     r->csv.emit = add_row;
     r->csv.ctx = r;
     for (size_t at = 0; at < text.len; at += step) {

@@ -1,7 +1,10 @@
 /* What `tallyman import` compares a file with before it sends any event. The key may be unable to
  * read events, so their names appear only as hashes. There are two operations because webhooks are
  * checked also on a server that cannot run queries. */
+#include <sys/param.h>
+
 #include "api/reports/analysis.h"
+#include "base/timefmt.h"
 #include "events/clickhouse/statement.h"
 #include "events/ingest/name_hash.h"
 #include "store/reader.h"
@@ -10,6 +13,9 @@
 SQL_FILE(import_check_sql, "src/api/operations/import_check.sql");
 
 static constexpr uint64_t LIVE_NAMES_MAX = 10000;
+/* A day within the range of ClickHouse's times. */
+static constexpr int64_t TIME_S_MIN = -2208902400;
+static constexpr int64_t TIME_S_MAX = 10413619200;
 
 /* ---- the project and its webhooks ---- */
 
@@ -68,19 +74,35 @@ static int describe_project(struct call *call, struct err *)
 
 /* ---- live events ---- */
 
+static void put_bound(struct buf *sql, const struct input *input, int64_t fallback_s)
+{
+    struct instant time = {.seconds = fallback_s};
+
+    if (input->given) {
+        (void)timefmt_parse_instant(input->text, &time);
+    }
+    buf_printf(sql, "fromUnixTimestamp64Milli(toInt64(%lld000), 'UTC')",
+               (long long)MIN(MAX(time.seconds, TIME_S_MIN), TIME_S_MAX));
+}
+
 static int query_live_events(struct call *call, struct err *e)
 {
-    struct buf source = {}, limit = {}, sql = {};
+    struct buf source = {}, since = {}, until = {}, limit = {}, sql = {};
     const struct sql_value *values =
-        SQL_VALUES({"source", .text = &source}, {"limit", .text = &limit});
+        SQL_VALUES({"source", .text = &source}, {"since", .text = &since},
+                   {"until", .text = &until}, {"limit", .text = &limit});
     uint64_t rows_max = call->m->query.rows_max;
 
     statement_put_string(&source, call_input(call, "source")->text);
+    put_bound(&since, call_input(call, "since"), TIME_S_MIN);
+    put_bound(&until, call_input(call, "until"), TIME_S_MAX);
     buf_printf(&limit, "%llu",
                (unsigned long long)(rows_max < LIVE_NAMES_MAX ? rows_max : LIVE_NAMES_MAX));
     sql_expand(&sql, "{{live events}}", &(struct sql_scope){import_check_sql, values, nullptr});
     struct slice kept = {sql.failed ? nullptr : arena_copy(call->arena, buf_slice(&sql)), sql.len};
     buf_free(&source);
+    buf_free(&since);
+    buf_free(&until);
     buf_free(&limit);
     buf_free(&sql);
     return kept.ptr != nullptr ? call_query(call, kept, e)
@@ -110,6 +132,7 @@ static const struct field live_event[] = {
     FIELD(TEXT, "name_hash", "The first 16 hexadecimal digits of the SHA-256 of the event name"),
     FIELD(TIME, "starts_at", "The time of the first such event"),
     FIELD(TIME, "ends_at", "That of the last, plus a day unless all events arrived late"),
+    FIELD(BOOL, "accepted", "The import's source already has events of this name in the period"),
     {}};
 
 const struct operation import_check_operations[] = {
@@ -127,7 +150,9 @@ const struct operation import_check_operations[] = {
      .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_WRITE, .effect = EFFECT_READ,
      .flags = OPERATION_NO_MCP,
      .input = FIELDS(QUERY_FIELD(TEXT, "source", "The import's source, whose events are not live",
-                                 .max = ANALYSIS_TEXT_BYTES, .fallback = "import")),
+                                 .max = ANALYSIS_TEXT_BYTES, .fallback = "import"),
+                     QUERY_FIELD(TIME, "since", "Ignore earlier events", .optional = true),
+                     QUERY_FIELD(TIME, "until", "Ignore later events", .optional = true)),
      .output = FIELDS(FIELD(OBJECTS, "events", "One for each of the 10,000 most frequent names",
                             .members = live_event)),
      .prepare = query_live_events, .reply = send_live_events},

@@ -79,70 +79,9 @@ bool import_cell_put(struct buf *out, struct slice cell, char delimiter)
     return ambiguous;
 }
 
-/* ---- numbers whose decimal mark is known ---- */
-
-struct plain_number {
-    size_t len; /* 0: the cell is no number */
-    char text[48];
-};
-
-/* The length of the thousands separator that `text` starts with, or 0. */
-static size_t separator_bytes(struct slice text, char mark)
+bool import_cell_is_number(struct slice digits)
 {
-    const struct slice separators[] = {mark == '.' ? SLICE(",") : SLICE("."), SLICE(" "),
-                                       SLICE("\xc2\xa0"), SLICE("\xe2\x80\xaf")};
-
-    for (size_t i = 0; i < sizeof separators / sizeof *separators; i++) {
-        if (slice_starts(text, separators[i])) {
-            return separators[i].len;
-        }
-    }
-    return 0;
-}
-
-static struct plain_number read_number(struct slice cell, char mark)
-{
-    struct plain_number n = {};
-    size_t sign = cell.ptr[0] == '-';
-    size_t lead = import_cell_span(slice_from(cell, sign), "0123456789");
-    struct slice rest = slice_from(cell, sign + lead);
-
-    if (cell.len > sizeof n.text || lead == 0) {
-        return n;
-    }
-    memcpy(n.text, cell.ptr, n.len = sign + lead);
-    for (size_t skip; lead <= 3 && (skip = separator_bytes(rest, mark)) > 0; n.len += 3) {
-        rest = slice_from(rest, skip);
-        if (import_cell_span(rest, "0123456789") != 3) {
-            return (struct plain_number){};
-        }
-        memcpy(n.text + n.len, rest.ptr, 3);
-        rest = slice_from(rest, 3);
-    }
-    if (rest.len > 0) {
-        memcpy(n.text + n.len, rest.ptr, rest.len);
-        n.text[n.len] = '.';
-        n.len += rest.len;
-    }
-    bool fits = (rest.len == 0 || rest.ptr[0] == mark) &&
-                is_number(slice_of(n.text + sign, n.len - sign), false);
-    return fits ? n : (struct plain_number){};
-}
-
-char import_cell_decimal_mark(struct slice cell)
-{
-    bool point = read_number(cell, '.').len > 0, comma = read_number(cell, ',').len > 0;
-    char mark = point ? '.' : ',';
-
-    return point != comma && memchr(cell.ptr, mark, cell.len) != nullptr ? mark : '\0';
-}
-
-bool import_cell_put_number(struct buf *out, struct slice cell, char mark)
-{
-    const struct plain_number n = read_number(cell, mark);
-
-    buf_put(out, n.text, n.len);
-    return n.len > 0;
+    return is_number(digits, false);
 }
 
 struct slice import_cell_shortest(struct slice value)

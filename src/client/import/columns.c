@@ -42,40 +42,80 @@ static bool is_guarded(struct slice cell)
     return cell.ptr[0] == '\'' && import_cell_span(slice_from(cell, 1), "+-=@") > 0;
 }
 
-/* As text, the cell is kept as it was written. As a number, it may be 1,000 times too low. */
-static void note_ambiguous(struct writer *w, struct slice cell, bool is_text)
+/* As text, the cell is missing from sums. As a number, it may be 1,000 times too low. Only in a
+ * column of other text is that no reason to stop. */
+static void note_ambiguous(struct writer *w, struct slice cell, bool is_text, bool stops)
 {
     struct import_table *t = w->table;
 
-    if (is_text && t->warned_of_numbers) {
+    if (!stops && t->warned_of_numbers) {
         return;
     }
-    (void)snprintf(is_text ? t->message : t->guess, sizeof t->message,
+    (void)snprintf(stops ? t->guess : t->message, sizeof t->message,
                    "%.*s is ambiguous, and is read as %s; save numbers with a decimal point, "
                    "without thousands separators, and with commas between cells",
                    (int)text_shorten(cell, 60).len, cell.ptr,
                    is_text ? "text" : "a decimal fraction");
-    if (is_text) {
+    if (stops) {
+        w->out->guess = t->guess;
+    } else {
         t->warned_of_numbers = true;
         t->warning = t->message;
-    } else {
-        w->out->guess = t->guess;
     }
 }
 
-/* Replaces the value from `start` on if other cells of its column show how to read it. */
-static void settle_number(struct writer *w, const struct import_column *c, size_t start)
+static void note_currencies(struct writer *w, const struct import_column *c,
+                            const struct import_numbers *numbers)
+{
+    (void)snprintf(w->table->guess, sizeof w->table->guess,
+                   "%.60s has amounts in %s and in %s, which are read as text; convert them to one "
+                   "currency, or move the currency to a column of its own",
+                   c->name.ptr, numbers->currency, numbers->other_currency);
+    w->out->guess = w->table->guess;
+}
+
+/* Such as 1.234, which is a fraction between commas unless its column shows a decimal comma. */
+static bool has_three_decimals(struct slice cell)
+{
+    return cell.len > 4 && cell.len < 9 && cell.ptr[cell.len - 4] == '.';
+}
+
+/* Replaces the value from `start` on if it is an amount, and its column shows how to read it. */
+static void settle_number(struct writer *w, const struct import_column *c, size_t start,
+                          bool ambiguous)
 {
     const struct import_table *t = w->table;
     struct slice cell = w->row->cell[c->index];
     struct buf *b = &w->out->text;
     size_t end = b->len;
-    char mark = t->decimal_mark != nullptr ? t->decimal_mark(t->ctx, c->index) : '\0';
+    bool is_text = slice_starts(slice_from(buf_slice(b), start), SLICE("\""));
+    bool is_exported = t->is_posthog && w->has_uuid; /* its text was text in the event too */
+    struct import_amount amount;
 
+    if (!ambiguous && (is_exported || !(is_text || has_three_decimals(cell)))) {
+        return;
+    }
+    if (!import_amount_read(cell, &amount)) {
+        if (ambiguous) {
+            note_ambiguous(w, cell, is_text, !is_text);
+        }
+        return;
+    }
+    const struct import_numbers *numbers = t->numbers_of(t->ctx, c);
+    if (!ambiguous && (!numbers->are_amounts || numbers->are_codes)) {
+        return;
+    }
+    if (amount.currency.len > 0 && numbers->other_currency[0] != '\0') {
+        note_currencies(w, c, numbers);
+        return;
+    }
     b->len = start;
-    if (mark == '\0' || !import_cell_put_number(b, cell, mark)) {
-        b->len = end;
-        note_ambiguous(w, cell, slice_starts(slice_from(buf_slice(b), start), SLICE("\"")));
+    if (import_amount_put(b, &amount, numbers->mark)) {
+        return;
+    }
+    b->len = end;
+    if (is_text || ambiguous || (numbers->has_both_marks && amount.mark == '\0')) {
+        note_ambiguous(w, cell, is_text, !is_text || (numbers->are_amounts && !is_exported));
     }
 }
 
@@ -109,8 +149,8 @@ static void put_cell(struct writer *w, const struct import_column *c)
         buf_put_char(identity, '\0');
     }
     /* The UUID is that of the cell as it reads alone, so that other rows cannot change it. */
-    if (ambiguous) {
-        settle_number(w, c, start);
+    if (c->role == VALUE) {
+        settle_number(w, c, start, ambiguous);
     }
     if (t->is_posthog && is_guarded(cell)) {
         b->len = start;

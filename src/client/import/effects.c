@@ -2,6 +2,7 @@
 #include "client/import/effects.h"
 
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "base/timefmt.h"
 
@@ -49,16 +50,18 @@ static struct slice counted_name(const struct import_effects *fx, const struct i
 static void check_period(struct import_effects *fx, const char *file, uint64_t line,
                          const struct import_event *event)
 {
-    const struct import_period *live = import_project_period(&fx->project, counted_name(fx, event));
     const struct import_options *o = fx->options;
-    /* Exports often cut times to whole seconds, so the limits are cut too. */
-    int64_t time_s = event->time_us / US_PER_SECOND;
     /* Such a row is deduplicated. It also keeps its source, so the files of the same export that
      * were imported earlier look like live events, and --before would leave out all the others. */
     bool keeps_identity = event->is_own_export && o->id == NULL && o->attempt == NULL;
+    const struct import_period *live =
+        keeps_identity
+            ? nullptr
+            : import_project_overlap(&fx->project, counted_name(fx, event), event->time_us);
 
-    if (keeps_identity || live == nullptr || time_s < live->first_us / US_PER_SECOND ||
-        time_s > live->last_us / US_PER_SECOND) {
+    fx->earliest_us = fx->has_events ? MIN(fx->earliest_us, event->time_us) : event->time_us;
+    fx->has_events = true;
+    if (live == nullptr) {
         return;
     }
     if (!fx->overlap.is_possible) {
@@ -83,28 +86,29 @@ static void report_overlap(struct import_effects *fx)
         fx->overlaps_segment ? ". A Segment call that also arrived live is stored once if you pass "
                                "--source with the name of its write key"
                              : "";
+    bool keeps_rows = fx->earliest_us / US_PER_SECOND < fx->overlap_start_us / US_PER_SECOND;
+    const char *cause =
+        fx->project.cannot_query
+            ? "the import may overlap live events, because it has events from after the project "
+              "was created, and the server cannot run the query that would tell"
+            : "the import overlaps events of the same name, from live capture or an import with "
+              "another source; what both recorded counts twice unless it has the same ID";
 
-    timefmt_us(when, fx->overlap_start_us);
-    if (fx->project.cannot_query) {
-        import_messages_doubt(
-            fx->messages, fx->overlap_file, fx->overlap_line,
-            "the import may overlap live events, because it has events from after "
-            "the project was created, and the server cannot run the query that "
-            "would tell. To leave them out, pass --before %.19sZ%s",
-            when, segment);
+    if (!keeps_rows) {
+        import_messages_doubt(fx->messages, fx->overlap_file, fx->overlap_line,
+                              "%s. If the rows record other activity, add --yes%s%s", cause,
+                              fx->project.cannot_query ? "" : " this once", segment);
         return;
     }
-    import_messages_doubt(
-        fx->messages, fx->overlap_file, fx->overlap_line,
-        "the import overlaps events of the same name, from live capture or an import with another "
-        "source; what both recorded counts twice unless it has the same ID. %s record the same "
-        "activity, "
-        "pass --before %.19sZ%s",
-        fx->options->before != NULL
-            ? "Test events from before you went live also cause this; in that case, keep your "
-              "--before and add --yes. Otherwise, if both"
-            : "If they",
-        when, segment);
+    const char *condition = fx->project.cannot_query ? "To leave them out"
+                            : fx->options->before == nullptr
+                                ? "If they record the same activity"
+                                : "Test events from before you went live also cause this; in that "
+                                  "case, keep your --before and add --yes. Otherwise, if both "
+                                  "record the same activity";
+    timefmt_us(when, fx->overlap_start_us);
+    import_messages_doubt(fx->messages, fx->overlap_file, fx->overlap_line,
+                          "%s. %s, pass --before %.19sZ%s", cause, condition, when, segment);
 }
 
 /* ---- webhooks ---- */

@@ -24,9 +24,11 @@ struct import_effects {
     char overlap_file[512]; /* with the line: the first event in a live period */
     uint64_t overlap_line;
     int64_t overlap_start_us; /* of the earliest period that an event is in */
-    bool overlaps_segment;    /* one of the overlapping events is a Segment call */
-    bool looks_live;          /* the overlapping events would count as live once they are stored */
-    struct buf name;          /* of the current event */
+    int64_t earliest_us;      /* of all events, if there are any */
+    bool has_events;
+    bool overlaps_segment; /* one of the overlapping events is a Segment call */
+    bool looks_live;       /* the overlapping events would count as live once they are stored */
+    struct buf name;       /* of the current event */
 };
 
 void import_effects_add(struct import_effects *fx, const char *file, uint64_t line,

@@ -238,8 +238,8 @@ static int read_marks(struct file *f, struct err *e)
     return r;
 }
 
-/* Few files have an ambiguous number, so only those are read once more. */
-static char find_decimal_mark(void *ctx, size_t column)
+/* Few files have a formatted or ambiguous number, so only those are read once more. */
+static const struct import_numbers *find_numbers(void *ctx, const struct import_column *column)
 {
     struct file *f = ctx;
     struct err e = {};
@@ -249,7 +249,7 @@ static char find_decimal_mark(void *ctx, size_t column)
         f->run->stopped = true;
     }
     f->marks->is_read = true;
-    return import_marks_of(f->marks, column, f->csv->row.delimiter);
+    return import_marks_of(f->marks, column->index, column->name, f->run->currencies);
 }
 
 static void start_csv(struct file *f, struct slice start)
@@ -262,7 +262,7 @@ static void start_csv(struct file *f, struct slice start)
         return;
     }
     f->table->id_name = f->run->options->id;
-    f->table->decimal_mark = find_decimal_mark;
+    f->table->numbers_of = find_numbers;
     f->table->ctx = f;
     f->csv->emit = add_row;
     f->csv->ctx = f;

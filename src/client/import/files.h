@@ -19,6 +19,7 @@ struct import_files {
     struct import_warnings *warnings;
     struct import_effects *effects;
     struct import_parquet *parquet;
+    struct buf *currencies; /* for import_marks_of */
     struct import_clocks clocks;
     uint64_t files, manifests, unreadable;
     uint64_t left_out;     /* rows that belong to an export, but cannot be imported */

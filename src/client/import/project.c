@@ -3,56 +3,61 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
+#include "base/timefmt.h"
 #include "events/ingest/times.h"
 #include "net/net.h"
 #include "json/field.h"
 
 #define BRIEF_S 10
 
-struct reader {
-    struct client *client;
-    const char *path;
-    struct client_answer response;
-    struct import_project *out;
-    struct buf topics; /* of the requests that failed */
-    struct err error;
-    bool unreachable;
-};
+constexpr int64_t US_PER_S = 1000000;
+constexpr int64_t DAY_US = 86400 * US_PER_S;
+constexpr int64_t MONTH_US = 35 * DAY_US;
+/* On either side of 1970, this is beyond the years that the server accepts. */
+constexpr int64_t ALL_TIME_US = 340 * 365 * DAY_US;
+/* A rare event's last live occurrence can be days before a row. */
+constexpr int64_t LOOKS_BACK_US = 7 * DAY_US;
 
-static void note_cause(struct reader *r)
+static void note_failure(struct import_project *p, const char *topic,
+                         const struct client_answer *response, const struct err *e)
 {
-    unsigned status = r->unreachable ? 0 : r->response.status;
+    unsigned status = response->status;
 
     if (status == 401 || status == 403 || status == 404) {
-        r->out->refusal = r->error;
+        p->refusal = *e;
     }
-    if (status == 503 && client_answer_is(&r->response, 503, "engine_unavailable")) {
-        r->out->cannot_query = true;
+    if (status == 503 && client_answer_is(response, 503, "engine_unavailable")) {
+        p->cannot_query = true;
     } else {
-        r->out->failed = true;
+        p->failed = true;
     }
+    (void)snprintf(p->unchecked, sizeof p->unchecked, "%s (%.300s)", topic, e->text);
 }
 
-/* Returns the response, or an empty object. request.path is relative to the project's. */
-static struct slice fetch(struct reader *r, const char *topic, struct client_request request)
+/* request.path is relative to the project's. Free *response, also after a failure. */
+static int fetch(const struct import_project *p, struct client_request request, bool is_brief,
+                 struct client_answer *response, struct err *e)
 {
+    struct client_target target = p->target;
+    struct client *client = nullptr;
     char path[512];
 
-    (void)snprintf(path, sizeof path, "%s%s", r->path, request.path);
+    if (is_brief) {
+        target.retry_s = 0;
+        target.timeout_s = MIN(target.timeout_s, BRIEF_S);
+    }
+    (void)snprintf(path, sizeof path, "%s%s", p->path, request.path);
     request.path = path;
     request.repeatable = true;
-    client_answer_free(&r->response);
-    r->unreachable = r->unreachable || client_do(r->client, &request, &r->response, &r->error) != 0;
-    if (!r->unreachable && r->response.status == 200 && r->response.body.len > 0) {
-        return buf_slice(&r->response.body);
+    int r = client_open(&client, &target, e);
+    r = r != 0 ? r : client_do(client, &request, response, e);
+    if (r == 0 && (response->status != 200 || response->body.len == 0)) {
+        r = e->code = client_refusal(client, response, e);
     }
-    if (!r->unreachable) {
-        r->error.code = client_refusal(r->client, &r->response, &r->error);
-    }
-    note_cause(r);
-    buf_printf(&r->topics, "%s%s", r->topics.len > 0 ? ", " : "", topic);
-    return SLICE("{}");
+    client_close(client);
+    return r;
 }
 
 static struct json_iter elements(struct slice object, const char *name)
@@ -85,10 +90,8 @@ static void add_webhook(struct import_project *p, struct slice row)
     buf_put(&p->webhooks, &hook, sizeof hook);
 }
 
-static void read_target(struct reader *r)
+static void read_target(struct import_project *p, struct slice target)
 {
-    struct import_project *p = r->out;
-    struct slice target = fetch(r, "webhooks", (struct client_request){.path = "/import/target"});
     struct json_iter it = elements(target, "webhooks");
 
     (void)json_member_text(target, SLICE("timezone"), p->timezone, sizeof p->timezone);
@@ -100,70 +103,141 @@ static void read_target(struct reader *r)
     }
 }
 
+void import_project_read(struct import_project *p)
+{
+    const struct client_request request = {.path = "/import/target"};
+    struct client_answer response = {};
+    struct err e = {};
+    int r = fetch(p, request, p->only_warns, &response, &e);
+
+    if (r == 0) {
+        read_target(p, buf_slice(&response.body));
+        r = p->webhooks.failed ? err_set(&e, ERR_NO_MEMORY, "out of memory") : 0;
+    }
+    if (r != 0) {
+        note_failure(p, "webhooks, live events", &response, &e);
+    }
+    client_answer_free(&response);
+}
+
+/* ---- live events ---- */
+
 static int compare_names(const void *a, const void *b)
 {
     return memcmp(a, b, sizeof(struct name_hash));
 }
 
-static void read_periods(struct reader *r, const char *source)
+static int read_periods(struct import_project *p, struct slice response, struct err *e)
 {
-    struct buf query = {}, *periods = &r->out->periods;
+    struct json_iter it = elements(response, "events");
+    struct buf *periods = &p->periods;
 
-    net_put_query(&query, "source", slice_cstr(source));
-    buf_put_char(&query, '\0');
-    const struct client_request request = {.path = "/import/live-events",
-                                           .query = query.failed ? nullptr : query.ptr};
-    struct json_iter it = elements(fetch(r, "live events", request), "events");
-    for (struct slice row; json_next_element(&it, &row);) {
+    buf_clear(periods);
+    for (struct slice row, accepted; json_next_element(&it, &row);) {
         struct import_period period = {};
 
         (void)json_member_text(row, SLICE("name_hash"), period.name.text, sizeof period.name.text);
         (void)times_parse(json_raw_or_empty(row, "starts_at"), &period.first_us);
         (void)times_parse(json_raw_or_empty(row, "ends_at"), &period.last_us);
+        period.is_accepted =
+            json_member(row, SLICE("accepted"), &accepted) && slice_eq(accepted, SLICE("true"));
         buf_put(periods, &period, sizeof period);
     }
     if (periods->len > 0) {
         qsort(periods->ptr, periods->len / sizeof(struct import_period),
               sizeof(struct import_period), compare_names);
     }
+    return periods->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
+}
+
+static void put_time(struct buf *query, const char *name, int64_t us)
+{
+    char text[TIMEFMT_US_LEN + 1];
+
+    if (llabs(us) < ALL_TIME_US) {
+        timefmt_us(text, us);
+        net_put_query(query, name, slice_cstr(text));
+    }
+}
+
+/* If the request is optional, a failure leaves the periods as they were. */
+static void cover(struct import_project *p, int64_t since_us, int64_t until_us, bool is_optional)
+{
+    struct client_answer response = {};
+    struct buf query = {};
+    struct err e = {};
+
+    net_put_query(&query, "source", slice_cstr(p->source));
+    put_time(&query, "since", since_us - LOOKS_BACK_US);
+    put_time(&query, "until", until_us + DAY_US);
+    buf_put_char(&query, '\0');
+    const struct client_request request = {.path = "/import/live-events", .query = query.ptr};
+    int r = query.failed ? err_set(&e, ERR_NO_MEMORY, "out of memory")
+                         : fetch(p, request, p->only_warns || is_optional, &response, &e);
+    r = r != 0 ? r : read_periods(p, buf_slice(&response.body), &e);
+    if (r == 0) {
+        p->covered.since_us = since_us;
+        p->covered.until_us = until_us;
+    } else if (!is_optional || r == ERR_NO_MEMORY) {
+        note_failure(p, "live events", &response, &e);
+    }
+    client_answer_free(&response);
     buf_free(&query);
 }
 
-void import_project_read(struct client_target target, const char *path, const char *source,
-                         bool only_warns, struct import_project *out)
+/* Each step covers at least four times as much as the last, so a long file needs few requests. */
+static void cover_time(struct import_project *p, int64_t time_us)
 {
-    struct reader r = {.path = path, .out = out};
+    int64_t since_us = p->covered.since_us, until_us = p->covered.until_us;
+    int64_t step_us = 3 * (until_us - since_us);
 
-    if (only_warns) {
-        target.retry_s = 0;
-        target.timeout_s = target.timeout_s < BRIEF_S ? target.timeout_s : BRIEF_S;
+    if (step_us == 0) {
+        cover(p, time_us - DAY_US, time_us + DAY_US, false);
+    } else if (time_us < since_us) {
+        cover(p, time_us - step_us, until_us, false);
+    } else if (time_us > until_us) {
+        cover(p, since_us, time_us + step_us, false);
     }
-    r.unreachable = client_open(&r.client, &target, &r.error) != 0;
-    read_target(&r);
-    read_periods(&r, source);
-    if (out->webhooks.failed || out->periods.failed) {
-        out->failed = true;
-        (void)snprintf(out->unchecked, sizeof out->unchecked, "the project (out of memory)");
-    } else if (r.topics.len > 0) {
-        (void)snprintf(out->unchecked, sizeof out->unchecked, "%.*s (%.300s)", (int)r.topics.len,
-                       r.topics.ptr, r.error.text);
-    }
-    buf_free(&r.topics);
-    client_answer_free(&r.response);
-    client_close(r.client);
 }
 
-const struct import_period *import_project_period(const struct import_project *p, struct slice name)
+/* Exports often cut times to whole seconds, so the limits are cut too. */
+static const struct import_period *find_overlap(const struct import_project *p, struct slice name,
+                                                int64_t time_us)
 {
-    if (p->cannot_query) {
-        return p->life.last_us != 0 ? &p->life : nullptr;
+    const struct import_period *live = p->life.last_us != 0 ? &p->life : nullptr;
+
+    if (!p->cannot_query) {
+        if (p->failed || p->periods.len == 0) {
+            return nullptr;
+        }
+        const struct name_hash hash = name_hash_of(name);
+        live = bsearch(&hash, p->periods.ptr, p->periods.len / sizeof *live, sizeof *live,
+                       compare_names);
     }
-    if (p->periods.len == 0) {
-        return nullptr;
+    bool overlaps = live != nullptr && time_us / US_PER_S >= live->first_us / US_PER_S &&
+                    time_us / US_PER_S <= live->last_us / US_PER_S;
+    return overlaps && (!live->is_accepted || p->asks_again) ? live : nullptr;
+}
+
+/* The import that accepted the overlap can be a month old or more, and the live period's start is
+ * at any distance. On a large project the request for all time may fail, which changes nothing. */
+const struct import_period *import_project_overlap(struct import_project *p, struct slice name,
+                                                   int64_t time_us)
+{
+    time_us = MIN(MAX(time_us, -ALL_TIME_US), ALL_TIME_US);
+    if (!p->failed && !p->cannot_query) {
+        cover_time(p, time_us);
     }
-    const struct name_hash hash = name_hash_of(name);
-    return bsearch(&hash, p->periods.ptr, p->periods.len / sizeof(struct import_period),
-                   sizeof(struct import_period), compare_names);
+    const struct import_period *live = find_overlap(p, name, time_us);
+    while (live != nullptr && !p->cannot_query && p->widenings < 2) {
+        if (p->widenings++ == 0) {
+            cover(p, p->covered.since_us - MONTH_US, p->covered.until_us, true);
+        } else {
+            cover(p, -ALL_TIME_US, ALL_TIME_US, true);
+        }
+        live = find_overlap(p, name, time_us);
+    }
+    return live;
 }
 
 void import_project_free(struct import_project *p)

@@ -17,12 +17,23 @@ struct import_webhook {
 struct import_period {
     struct name_hash name; /* first */
     int64_t first_us, last_us;
+    bool is_accepted; /* the import's source has events of this name in it */
 };
 
+/* Set the first five fields and zero the others. The strings are borrowed. */
 struct import_project {
+    struct client_target target;
+    const char *path;   /* the project's in the API */
+    const char *source; /* its events, and those of the default source, do not count as live */
+    bool only_warns;    /* so each request is brief and made once */
+    bool asks_again;    /* about an overlap that `source` has accepted */
     char timezone[65];
-    struct buf webhooks;       /* of struct import_webhook */
-    struct buf periods;        /* of struct import_period, sorted by name */
+    struct buf webhooks; /* of struct import_webhook */
+    struct buf periods;  /* of struct import_period, sorted by name */
+    struct {
+        int64_t since_us, until_us;
+    } covered;                 /* `periods` serves the rows between these times */
+    unsigned widenings;        /* of `covered`, in search of an accepted overlap */
     struct import_period life; /* since the project was created, for any name */
     char unchecked[400];       /* which checks are left out, and why; or empty */
     struct err refusal;        /* why the server refuses the key or the project, if it does */
@@ -30,14 +41,13 @@ struct import_project {
     bool cannot_query;         /* the server, so `life` stands for every period */
 };
 
-/* `path` is the project's in the API. Events of `source` and of the default source do not count as
- * live. If the results are only for warnings, each request is brief and made once. *out starts
- * zeroed. */
-void import_project_read(struct client_target target, const char *path, const char *source,
-                         bool only_warns, struct import_project *out);
-/* Null if no live event has that name. */
-const struct import_period *import_project_period(const struct import_project *p,
-                                                  struct slice name);
+/* Reads the settings and the webhooks. */
+void import_project_read(struct import_project *p);
+/* The live period that an event of this name and time lies in, unless that overlap was accepted.
+ * It asks the server about the days around the times that it has been given, so the cost follows
+ * the import's period. The result is valid until the next call, and is null after a failure. */
+const struct import_period *import_project_overlap(struct import_project *p, struct slice name,
+                                                   int64_t time_us);
 void import_project_free(struct import_project *p);
 
 #endif

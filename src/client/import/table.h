@@ -3,7 +3,7 @@
 #define CLIENT_IMPORT_TABLE_H
 
 #include "client/import/convert.h"
-#include "client/import/csv.h"
+#include "client/import/marks.h"
 
 struct import_column {
     struct slice name; /* as in the header, but with a NUL after it */
@@ -16,8 +16,8 @@ struct import_column {
 /* Set the first three fields and zero the others. */
 struct import_table {
     const char *id_name; /* the column that --id names, or NULL */
-    /* As import_marks_of. It is called only for an ambiguous number, and may be null. */
-    char (*decimal_mark)(void *ctx, size_t column);
+    /* As import_marks_of. It is called only for a number that does not speak for itself. */
+    const struct import_numbers *(*numbers_of)(void *ctx, const struct import_column *column);
     void *ctx;
     size_t id_index;     /* its place in the row; SIZE_MAX if the header lacks it */
     const char *format;  /* NULL until the header is found */

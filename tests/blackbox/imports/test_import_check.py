@@ -111,7 +111,7 @@ def test_one_clear_cell_settles_the_decimal_mark_of_its_column(client, load_file
 
 @pytest.mark.parametrize("delimiter, cells, code", [
     ("\t", ["1.234", "2.500", "7"], 2), ("\t", ["1.234", "0.25", "9,5"], 2), ("\t", ["1.234", "v1.5", "1.2.3"], 2),
-    (",", ["1,234", "9,5"], 0), (";", ["1,2,3", "9,5"], 0)])
+    (",", ["1,234", "9,5"], 2), (";", ["1,2,3", "9,5"], 0)])
 def test_without_a_clear_mark_a_number_stays_ambiguous(load_file, delimiter, cells, code):
     assert f"export:3: {cells[0]} is ambiguous" in load_file(column(delimiter, cells), check=code)[1]
 
@@ -289,7 +289,50 @@ def test_a_nightly_import_overlaps_only_live_events_of_its_own_names(client, loa
     page = {"type": "page", "name": "Home", "userId": "u", "messageId": "m", "timestamp": rfc3339(now)}
     assert load_file(lines([{**page, "type": "screen"}]))[0] == (1, 0, 0)
     for text, start in (line("Käufe", timestamp=rfc3339(now)), 300), (lines([{**page, "messageId": "n"}]), 600):
-        assert f"--before {rfc3339(now - start)[:19]}Z" in load_file(text, check=2)[1]
+        assert f"--before {rfc3339(now - start)[:19]}Z" in load_file(line("old") + text, check=2)[1]
+
+
+def test_a_nightly_import_is_asked_once_about_an_overlap(client, load_file):
+    now = int(time.time())
+    client.send(event("live", name="order", at=now - 600), event("live", name="refund", at=now - 600))
+    client.settle()
+
+    def night(n, *flags, name="order", **expected):
+        result = load_file(HEADER + f"{name},ann,{rfc3339(now - 60 + n)},{n},\n", "--id", "order_id", *flags, **expected)
+        client.settle()
+        return result
+
+    assert load_file(HEADER + orders(1, rfc3339(now - 601)))[0] == (1, 0, 0), "this accepts nothing"
+    for n, source in (0, "till"), (10, "import"):
+        messages = night(n, "--source", source, check=2)[1]
+        assert "overlaps" in messages and "add --yes this once" in messages and "--before" not in messages
+        night(n, "--source", source, "--yes")
+        assert night(n + 1, "--source", source) == ((1, 0, 0), "")
+    assert night(20, "--source", "till") == ((1, 0, 0), "")
+    assert "overlaps" in night(21, name="refund", check=2)[1]
+    assert "overlaps" in night(22, "--source", "till", "--attempt", "2", check=2)[1]
+
+
+def test_an_accepted_overlap_is_found_at_any_distance(client, load_file):
+    load_file(HEADER + "".join(f"order,bo,2024-{month}-15T00:00:00Z,,\n" for month in ("01", "11", "12")) +
+              "order,bo,2024-12-17T00:00:00Z,,\n", "--source", "shop")
+    client.settle()
+    late = HEADER + orders(1, "2024-12-16T00:00:00Z")
+    assert "overlaps" in load_file(late, check=2)[1]
+    load_file(HEADER + orders(1, "2024-02-01T00:00:00Z"), "--yes")
+    client.settle()
+    assert load_file(late)[0] == (1, 0, 0)
+
+
+def test_rows_in_any_order_and_of_any_year_are_checked(client, load_file):
+    now = int(time.time())
+    client.send(event("live", name="order", at=now - 600))
+    client.settle()
+    times = ["2024-01-31T12:00:00Z", "1900-01-01T00:00:00Z", "2299-12-31T00:00:00Z", rfc3339(now - 30)]
+    for ordered in times, times[::-1], sorted(times):
+        messages = load_file(HEADER + "".join(orders(1, at) for at in ordered), check=2)[1]
+        assert f"export:{ordered.index(times[3]) + 2}: the import overlaps" in messages
+        assert f"--before {rfc3339(now - 600)[:19]}Z" in messages
 
 
 def test_a_name_that_is_no_longer_sent_live_overlaps_only_until_a_day_after_its_last_event(client, load_file):

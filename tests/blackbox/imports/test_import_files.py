@@ -80,8 +80,7 @@ def test_a_file_that_cannot_be_imported_is_named_with_its_cause(preview):
         shown, messages = preview(content, 1)
         assert shown["events"] == 0 and not shown["complete"] and cause in messages
     assert "ends inside a quoted cell" in preview(HEADER + 'e,u,2024-01-31,"cut', 4)[1]
-    for number in ('"1,209"', '"1\xa0209,50"'):
-        assert "thousands separators" in preview(HEADER + ROW.replace("Zoë", number))[1]
+    assert "thousands separators" in preview(HEADER + ROW.replace("Zoë", '"1,209"'))[1]
     assert "may have rounded" in preview(HEADER + ROW.replace("007", "123456789012345000"))[1]
 
 

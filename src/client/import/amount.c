@@ -1,0 +1,216 @@
+#include "client/import/amount.h"
+
+#include "client/import/cell.h"
+
+#define DIGITS "0123456789"
+
+constexpr size_t AMOUNT_BYTES_MAX = 48;
+
+/* ---- the digits ---- */
+
+struct plain_number {
+    size_t len; /* 0: the digits are no number */
+    char text[AMOUNT_BYTES_MAX];
+};
+
+static bool has(struct slice text, char c)
+{
+    return memchr(text.ptr, c, text.len) != nullptr;
+}
+
+static bool take(struct slice *text, struct slice prefix)
+{
+    bool found = slice_starts(*text, prefix);
+
+    *text = slice_from(*text, found ? prefix.len : 0);
+    return found;
+}
+
+static bool take_space(struct slice *text)
+{
+    return take(text, SLICE(" ")) || take(text, SLICE("\u00a0")) || take(text, SLICE("\u202f"));
+}
+
+static bool take_separator(struct slice *text, char mark)
+{
+    return take(text, mark == '.' ? SLICE(",") : SLICE(".")) || take_space(text) ||
+           take(text, SLICE("'")) || take(text, SLICE("’"));
+}
+
+static void move_digits(struct plain_number *n, struct slice *rest, size_t count)
+{
+    memcpy(n->text + n->len, rest->ptr, count);
+    n->len += count;
+    *rest = slice_from(*rest, count);
+}
+
+/* In India, all groups but the last have two digits. Without a sign, that looks like a list. */
+static struct plain_number read_number(const struct import_amount *amount, char mark)
+{
+    struct plain_number n = {};
+    struct slice rest = amount->digits;
+    size_t lead = import_cell_span(rest, DIGITS), group = 3;
+    size_t group_min = mark == '.' && amount->currency.len > 0 ? 2 : 3;
+
+    move_digits(&n, &rest, lead);
+    while (lead <= 3 && take_separator(&rest, mark)) {
+        group = import_cell_span(rest, DIGITS);
+        if (group < group_min || group > 3) {
+            return (struct plain_number){};
+        }
+        move_digits(&n, &rest, group);
+    }
+    if (take(&rest, slice_of(&mark, 1))) {
+        n.text[n.len++] = '.';
+        move_digits(&n, &rest, import_cell_span(rest, DIGITS));
+    }
+    bool fits = group == 3 && rest.len == 0 && import_cell_is_number(slice_of(n.text, n.len));
+    return fits ? n : (struct plain_number){};
+}
+
+static bool is_ip_address(struct slice digits)
+{
+    size_t points = 0;
+
+    for (size_t i = 0; i < digits.len; i++) {
+        points += digits.ptr[i] == '.';
+        if (digits.ptr[i] == '.' && slice_cmp(slice_from(digits, i + 1), SLICE("256")) >= 0) {
+            return false;
+        }
+    }
+    return points == 3 && !has(digits, ',');
+}
+
+/* ---- what surrounds them ---- */
+
+/* The signs from U+20A0 to U+20BF, such as € and ₹. */
+static bool is_currency_symbol(struct slice text)
+{
+    return text.len >= 3 && slice_starts(text, SLICE("\xe2\x82")) && (uint8_t)text.ptr[2] >= 0xa0;
+}
+
+/* `apart`: a space lies between the word and the digits. EUR5 is more likely a coupon. */
+static bool is_currency(struct slice sign, bool apart)
+{
+    static const char *const signs[] = {"$",   "£",   "¥",  "￥",  "฿",   "円", "元",
+                                        "US$", "CA$", "C$", "AU$", "A$",  "R$", "NZ$",
+                                        "HK$", "MX$", "S$", "NT$", "CN¥", "JP¥"};
+    static const char *const words[] = {"kr",  "kr.", "zł",  "Kč",  "Ft",  "lei", "Rp",  "Rs",
+                                        "Rs.", "Fr.", "USD", "EUR", "GBP", "CHF", "JPY", "CNY",
+                                        "INR", "CAD", "AUD", "NZD", "BRL", "MXN", "SEK", "NOK",
+                                        "DKK", "PLN", "CZK", "HUF", "ZAR", "SGD", "HKD", "KRW"};
+    bool found = sign.len == 3 && is_currency_symbol(sign);
+
+    for (size_t i = 0; !found && i < sizeof signs / sizeof *signs; i++) {
+        found = slice_eq(sign, slice_cstr(signs[i]));
+    }
+    for (size_t i = 0; !found && apart && i < sizeof words / sizeof *words; i++) {
+        found = slice_eq(sign, slice_cstr(words[i]));
+    }
+    return found;
+}
+
+static bool take_minus(struct slice *text)
+{
+    return take(text, SLICE("-")) || take(text, SLICE("\u2212"));
+}
+
+/* Takes text up to a space or a minus. */
+static struct slice take_word(struct slice *text)
+{
+    struct slice word = slice_of(text->ptr, 0);
+
+    for (struct slice next = *text; next.len > 0 && !take_space(&next) && !take_minus(&next);) {
+        word.len++;
+        next = *text = slice_from(*text, 1);
+    }
+    return word;
+}
+
+/* Reads what stands before or after the digits: spaces, a minus, parentheses and one currency. */
+static bool read_affixes(struct slice before, struct slice after, struct import_amount *out)
+{
+    bool is_enclosed = after.len > 0 && after.ptr[after.len - 1] == ')' && has(before, '(');
+    bool is_prefix = false, apart = false;
+
+    after.len -= is_enclosed;
+    while (before.len > 0) {
+        if (take_space(&before)) {
+            apart = is_prefix;
+        } else if (!out->is_negative &&
+                   (is_enclosed ? take(&before, SLICE("(")) : take_minus(&before))) {
+            out->is_negative = true;
+        } else if (!is_prefix) {
+            out->currency = take_word(&before);
+            is_prefix = true;
+        } else {
+            return false;
+        }
+    }
+    if (!is_prefix) {
+        apart = take_space(&after);
+        out->currency = after;
+    } else if (after.len > 0) {
+        return false;
+    }
+    if (out->currency.len == 0) { /* (555) is no amount */
+        return !is_prefix && (!is_enclosed || has(out->digits, '.') || has(out->digits, ','));
+    }
+    return is_currency(out->currency, apart) && (out->is_negative || !is_enclosed);
+}
+
+/* ---- amounts ---- */
+
+/* Where these signs stand before the digits, a comma before three digits separates thousands. */
+static bool implies_point(const struct import_amount *amount)
+{
+    struct slice sign = amount->currency;
+
+    return sign.len > 0 && sign.ptr < amount->digits.ptr && has(amount->digits, ',') &&
+           (slice_eq(sign, SLICE("$")) || slice_eq(sign, SLICE("£")) ||
+            slice_eq(sign, SLICE("¥")) || slice_eq(sign, SLICE("￥")) ||
+            slice_eq(sign, SLICE("₹")) || slice_eq(sign, SLICE("₩")));
+}
+
+bool import_amount_read(struct slice cell, struct import_amount *out)
+{
+    size_t start = 0, end = cell.len;
+
+    if (cell.len > AMOUNT_BYTES_MAX) {
+        return false;
+    }
+    while (start < end && (cell.ptr[start] < '0' || cell.ptr[start] > '9')) {
+        start++;
+    }
+    while (end > start && (cell.ptr[end - 1] < '0' || cell.ptr[end - 1] > '9')) {
+        end--;
+    }
+    *out = (struct import_amount){.digits = slice_of(cell.ptr + start, end - start)};
+    if (start == end || !read_affixes(slice_of(cell.ptr, start), slice_from(cell, end), out)) {
+        return false;
+    }
+    struct slice digits = out->digits;
+    bool point = read_number(out, '.').len > 0, comma = read_number(out, ',').len > 0;
+    bool is_bare = out->currency.len == 0;
+
+    if (point && ((!comma && has(digits, '.')) || implies_point(out))) {
+        out->mark = '.';
+    } else if (comma && !point && has(digits, ',')) {
+        out->mark = ',';
+    }
+    out->may_be_list = is_bare && import_cell_span(digits, DIGITS ",") == digits.len;
+    out->may_be_a_code =
+        is_bare && has(digits, ' ') && import_cell_span(digits, DIGITS " ") == digits.len;
+    return (point || comma) && !(is_bare && is_ip_address(digits));
+}
+
+bool import_amount_put(struct buf *out, const struct import_amount *amount, char mark)
+{
+    if (mark == '\0' && (has(amount->digits, '.') || has(amount->digits, ','))) {
+        return false;
+    }
+    const struct plain_number n = read_number(amount, mark == ',' ? ',' : '.');
+    buf_put(out, "-", n.len > 0 && amount->is_negative);
+    buf_put(out, n.text, n.len);
+    return n.len > 0;
+}
