@@ -1,255 +1,330 @@
 /* tallyman put: hands files to the artifact door and prints a receipt for each.
  *
- * What happens to one file is in tus_job.c. The files are reported one after the other, while
- * put_ahead.c sends the next small ones. One that
- * fails does not keep the next from being tried; a signal ends it after the one it hits. Exit code
- * 0 says that there is a receipt on standard output for every file. */
+ * What happens to the files is in client/put/job.h. Exit code 0 says that there is a receipt on
+ * standard output for every file, except those of a folder that were deleted on the server. */
 #include <stdio.h>
 #include <string.h>
 
 #include "cli/command.h"
 #include "cli/verbs.h"
-#include "client/client.h"
-#include "client/put_ahead.h"
-#include "client/put_list.h"
-#include "client/put_metadata.h"
-#include "client/tus_job.h"
+#include "client/client_internal.h"
+#include "client/put/commands.h"
+#include "client/put/import_sessions.h"
+#include "client/put/input.h"
+#include "client/put/metadata.h"
+#include "client/put/report.h"
+#include "client/put/spool.h"
+#include "config/config.h"
+#include "os/os.h"
 #include "term/args.h"
 #include "term/interrupt.h"
 #include "term/output.h"
 
 #define VERB "put"
 
-static bool check_names(struct tus_job *j, struct args *args)
+#define LOCK_POLL_MS 100
+
+struct put {
+    struct put_options options;
+    const char *project, *filename; /* filename NULL: the file's own name */
+    struct put_exclude exclude;
+    struct put_state state;
+    struct put_input input;
+    struct put_job job;
+    char spool[TUS_PATH_MAX]; /* the copy of standard input, if that is the file */
+};
+
+static bool check_names(struct put *p, struct args *args)
 {
-    if (!command_take_project_before_files(VERB, args, &j->project)) {
+    if (!command_take_project_before_files(VERB, args, &p->project)) {
         return false;
     }
-    if (j->filename != NULL && args->operand_count > 1) {
+    if (p->filename != NULL && args->operand_count > 1) {
         output_error(VERB, "--filename: requires exactly one FILE");
-    } else if (j->filename != NULL && strlen(j->filename) > TUS_FILENAME_MAX) {
-        output_error(VERB, "--filename: must be at most %d bytes", TUS_FILENAME_MAX);
-    } else {
-        return true;
+        return false;
     }
-    return false;
+    if (p->filename != NULL && strlen(p->filename) > TUS_FILENAME_MAX) {
+        output_error(VERB, "--filename: must be at most %d bytes", TUS_FILENAME_MAX);
+        return false;
+    }
+    for (unsigned i = 0; args->operand_count > 1 && i < args->operand_count; i++) {
+        if (strcmp(args->operand[i], "-") == 0) {
+            output_error(VERB, "- must be the only FILE");
+            return false;
+        }
+    }
+    return true;
 }
 
-static bool take_metadata(struct tus_job *j, const struct arg_texts *options)
+static bool take_lists(struct put *p, const struct arg_texts *metadata,
+                       const struct arg_texts *globs)
 {
     struct err e = {0};
 
-    if (put_metadata_encode(options, j->metadata, &e) != 0) {
+    if (put_metadata_encode(metadata, p->job.target.metadata, &e) != 0) {
         output_error(VERB, "--meta: %s", e.text);
+        return false;
+    }
+    if (put_exclude_compile(globs, &p->exclude, &e) != 0) {
+        output_error(VERB, "--exclude: %s", e.text);
         return false;
     }
     return true;
 }
 
-static void report_unfinished(const struct tus_job *j, size_t missing, size_t count, bool saved,
-                              bool all_listed)
+static int set_target(struct put *p, struct err *e)
 {
-    bool custom = saved && all_listed && j->session_given != NULL;
+    struct put_target *to = &p->job.target;
+    const struct client *c = p->job.client;
+    const char *data = p->options.server.data;
+    bool fits =
+        c->socket_path != NULL
+            ? put_absolute(data != NULL ? data : config_default_data(), to->server)
+            : snprintf(to->server, sizeof to->server, "%s", c->base) < (int)sizeof to->server;
 
-    if (j->spool != NULL) {
-        output_error(VERB, "until it is uploaded, standard input is kept in %s", j->spool);
-    }
-    output_error(VERB, "%zu of %zu files were not %s; %s%s%s", missing, count,
-                 j->verified ? "verified" : "uploaded",
-                 !all_listed ? "to finish, repeat this command"
-                 : saved     ? "to finish, repeat this command or run: tallyman resume"
-                             : "nothing was saved for resume",
-                 custom ? " --session " : "", custom ? j->session_given : "");
+    return fits && snprintf(to->project, sizeof to->project, "%s", p->project) < TUS_ID_MAX
+               ? 0
+               : err_set(e, ERR_REFUSED, "a name or path is too long");
 }
 
-/* Returns how many of the files, sent or skipped, need nothing more. */
-static size_t send_files(struct tus_job *j, struct client *c, struct slice to_send, size_t count,
-                         struct put_skip *skip)
+static bool has_whole_folder(const struct put_files *files)
 {
-    struct buf later = {.limit = PUT_LIST_BYTES_MAX};
+    const struct put_folder *folder = files->folders;
 
-    /* Upload everything before waiting, because a merged package may wait for the other files. */
-    bool defers = j->defer = j->verified && count > 1;
-    size_t done = put_each(j, c, to_send, &later, defers ? NULL : skip);
-    j->defer = j->denied = false;
-    done += put_each(j, c, buf_slice(&later), &later, skip);
-    buf_free(&later);
-    if (j->verified) {
-        put_skip_recheck(skip, j);
+    while (folder != NULL && !folder->is_whole) {
+        folder = folder->next;
     }
-    if (skip->stored > 0) {
-        output_error(VERB, "skipped %zu of %zu files, which were sent before and have not changed",
-                     skip->stored, count);
-    }
-    return done + skip->stored;
+    return folder != NULL;
 }
 
-static int put_files(struct tus_job *j, struct client *c, struct slice files, size_t count,
-                     struct put_skip *skip)
+/* Only a folder needs its records, which keep a file that was deleted from being sent again. */
+static int open_state(struct put *p, struct err *e)
 {
-    struct tus_kept list = {.fd = -1};
-    struct buf to_send = {.limit = PUT_LIST_BYTES_MAX};
-    struct tus_session target;
+    struct put_state *s = &p->state;
+    bool has_folder = has_whole_folder(&p->job.files);
+    struct err why = {0};
+    int r = s->dir[0] != '\0' ? put_state_open(s, has_folder, &why) : 0;
+
+    if (r != 0 && has_folder && put_state_exists(s)) {
+        return err_set(e, ERR_IO, "cannot read %.100s/folders.sqlite, so nothing was sent: %.150s",
+                       s->dir, why.text);
+    }
+    if (r != 0 || (s->db != NULL && put_import_sessions(s, VERB, &why) < 0)) {
+        output_error(VERB, "%s; an interrupted upload will restart from the beginning", why.text);
+    }
+    put_state_new_command(s);
+    if (has_folder && put_command_open_folders(s, &p->job.target, &p->job.files, &why) != 0) {
+        output_error(VERB, "warning: %s; a repeat may send these files again", why.text);
+    }
+    return 0;
+}
+
+static int add_standard_input(struct put *p, struct err *e)
+{
+    const char *name = p->filename != NULL ? p->filename : "stdin";
+    char path[TUS_PATH_MAX];
+
+    interrupt_catch();
+    int r = p->state.dir[0] != '\0'
+                ? put_spool_write(p->state.dir, p->job.client, &p->job.target, name, p->spool, e)
+                : err_set(e, ERR_IO, "standard input needs a writable --session DIR");
+    if (r != 0) {
+        put_report_json_error(&p->options, "-", interrupt_came() ? PUT_CODE_STOPPED : PUT_CODE_FILE,
+                              e->text, "");
+        return r;
+    }
+    (void)put_absolute(p->spool, path); /* put_state_init has left room */
+    struct put_file *file = put_files_add_path(&p->job.files, &p->job.target, path, "-", name);
+    if (file != NULL) {
+        file->is_forced = file->may_be_link = true;
+    }
+    return 0;
+}
+
+static int read_operands(struct put *p, const struct args *args, struct err *e)
+{
+    const struct put_input *in = &p->input;
+    struct put_files *files = &p->job.files;
+    bool is_pipe = strcmp(args->operand[0], "-") == 0;
+    int r = is_pipe ? add_standard_input(p, e) : 0;
+
+    for (unsigned i = 0; !is_pipe && i < args->operand_count; i++) {
+        put_input_add(&p->input, args->operand[i], p->filename);
+    }
+    if (r == 0 && files->failed) {
+        return err_set(e, ERR_NO_MEMORY, "there are too many files for one command");
+    }
+    if (r == 0 && p->filename != NULL && has_whole_folder(files)) {
+        return err_set(e, ERR_USAGE, "--filename: requires exactly one FILE");
+    }
+    /* An empty folder may be the place of a disk that is not mounted. */
+    if (r == 0 && files->count == 0 && in->unreadable.count == 0 &&
+        (in->excluded == 0 || in->links.count > 0)) {
+        return err_set(e, ERR_NOT_FOUND, "%.200s: contains no files%s", args->operand[0],
+                       in->links.count > 0    ? ", only links; --follow-links sends their targets"
+                       : p->exclude.count > 0 ? " that --exclude leaves"
+                                              : "");
+    }
+    return r;
+}
+
+/* Returns false if an earlier command followed one of them. */
+static bool report_links(struct put *p)
+{
+    const struct put_files *links = &p->input.links;
+    size_t followed = 0;
+    struct put_row row;
     struct err e = {0};
-    bool repeated = false;
-    bool has_state = j->dir.len > 0 && tus_job_target(j, c, &target);
 
-    if (put_skip_choose(skip, j, c, files, &to_send, &e) != 0) {
-        output_error(VERB, "%s", e.text);
-        buf_free(&to_send);
-        return EXIT_FAILED;
-    }
-    if (has_state && to_send.len > 0 &&
-        put_list_save(j->dir.ptr, &target, buf_slice(&to_send), &list, &repeated, &e) != 0) {
-        output_error(VERB, "%s; this command cannot be resumed", e.text);
-    }
-    j->resumable = j->denied;
-    size_t done = send_files(j, c, buf_slice(&to_send), count, skip);
-    buf_free(&to_send);
-    if (!j->resumable && !repeated && j->spool == NULL && !interrupt_came()) {
-        tus_session_remove(&list); /* a wrong project or path, which resume could never finish */
-    }
-    bool saved = list.fd >= 0, skipped_all = skip->stored == skip->reported;
-    if (has_state && (done == count || (saved && skipped_all))) {
-        put_list_supersede(j->dir.ptr, &target, files, done == count);
-    }
-    tus_session_leave(&list);
-    if (has_state) {
-        (void)put_list_clean(j->dir.ptr);
-    }
-    if (done < count) {
-        report_unfinished(j, count - done, count, saved, skipped_all);
-    }
-    return done < count ? EXIT_FAILED : EXIT_DONE;
-}
-
-/* Applies --filename, and replaces - with a copy of standard input. */
-static int put_one(struct tus_job *j, struct client *c, struct slice files, struct put_skip *skip)
-{
-    char spool[TUS_PATH_MAX];
-    const char *path = "", *name = "";
-    struct tus_session target;
-    struct buf entry = {0};
-    struct err e = {0};
-
-    (void)put_input_next(&files, &path, &name);
-    name = j->filename != NULL ? j->filename : name;
-    if (strcmp(path, "-") == 0) {
-        (void)tus_job_target(j, c, &target); /* tus_job_put reports a name that is too long */
-        (void)snprintf(target.filename, sizeof target.filename, "%s", name);
-        int r = j->dir.len > 0
-                    ? put_input_spool(j->dir.ptr, c, &target, spool, &e)
-                    : err_set(&e, ERR_USAGE, "standard input needs a writable --session DIR");
-        if (r != 0) {
-            tus_job_fail(j, path, TUS_CODE_FILE, &e);
-            return EXIT_FAILED;
+    for (struct put_file *link = links->item; link < links->item + links->count; link++) {
+        if (put_state_read(&p->state, link, &row, &e) == 0 && row.state >= ROW_UNVERIFIED &&
+            row.may_be_link) {
+            (void)err_set(&e, ERR_REFUSED, "%.200s: is a link that an earlier put followed",
+                          link->shown);
+            put_report_failure(&p->job, link, PUT_CODE_FILE, e.text);
+            followed++;
         }
-        path = j->spool = spool;
     }
-    put_input_append(&entry, path, name);
-    int code = put_files(j, c, buf_slice(&entry), 1, skip);
-    j->spool = NULL;
-    buf_free(&entry);
-    return code;
+    if (links->count > 0) {
+        output_error(VERB, "skipped %zu %s %.200s; %s", links->count,
+                     links->count == 1 ? "link," : "links, such as", links->item[0].shown,
+                     followed > 0 ? "give --follow-links to go on sending links to files, or "
+                                    "--exclude to leave them out"
+                                  : "--follow-links sends links to files");
+    }
+    return followed == 0;
 }
 
 /* Last, so that it is not lost among the lines about the other files. */
-static void report_unreadable(const struct tus_job *j, struct slice unreadable)
+static bool report_unreadable(struct put *p)
 {
-    struct err e = {0};
-    size_t count = 0;
+    const struct put_files *all = &p->input.unreadable;
 
-    for (const char *path, *message; put_input_next(&unreadable, &path, &message); count++) {
-        (void)err_set(&e, ERR_IO, "%s", message);
-        tus_job_fail(j, path, TUS_CODE_FILE, &e);
+    for (size_t i = 0; i < all->count; i++) {
+        put_report_failure(&p->job, &all->item[i], PUT_CODE_FILE, all->item[i].text);
     }
-    output_error(VERB, "%zu %s not be read, so no file below was sent", count,
-                 count == 1 ? "folder could" : "folders could");
+    if (all->count > 0) {
+        output_error(VERB, "%zu %s not be read, so no file below was sent", all->count,
+                     all->count == 1 ? "folder could" : "folders could");
+    }
+    return all->count == 0;
 }
 
-static int put_operands(struct tus_job *j, struct client *c, const struct args *args,
-                        struct put_skip *skip)
+static void report_unfinished(const struct put *p)
 {
-    struct buf files = {.limit = PUT_LIST_BYTES_MAX}, unreadable = {.limit = PUT_LIST_BYTES_MAX};
-    struct err e = {0};
-    size_t count = 0, pipes = 0;
-    int r = 0;
+    const struct put_job *j = &p->job;
+    bool resumes = j->is_all_saved && j->unfinished > 0;
+    bool custom = resumes && p->options.session != NULL;
 
-    for (unsigned i = 0; r == 0 && i < args->operand_count; i++) {
-        r = put_input_add(&files, &unreadable, args->operand[i], j->dir.len > 0 ? j->dir.ptr : "",
-                          &e);
+    if (p->spool[0] != '\0') {
+        output_error(VERB, "until it is uploaded, standard input is kept in %s", p->spool);
     }
-    struct slice rest = buf_slice(&files);
-    for (const char *path, *name; put_input_next(&rest, &path, &name); count++) {
-        pipes += strcmp(path, "-") == 0;
-    }
-    if (r == 0 && count == 0 && unreadable.len == 0) {
-        r = err_set(&e, ERR_NOT_FOUND, "%.200s: contains no files", args->operand[0]);
-    } else if (r == 0 && count > 1 && (pipes > 0 || j->filename != NULL)) {
-        r = err_set(&e, ERR_USAGE,
-                    pipes > 0 ? "- must be the only FILE"
-                              : "--filename: requires exactly one FILE");
-    }
-    int code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
-    if (r != 0) {
-        output_error(VERB, "%s", e.text);
-    } else if (count > 0) {
-        put_input_warn_of_same_names(buf_slice(&files), count);
+    output_error(VERB, "%zu of %zu files were not %s; %s%s%s", j->failed, j->files.count,
+                 j->verified ? "verified" : "uploaded",
+                 resumes && j->again ? "to finish, run: tallyman resume"
+                 : resumes           ? "to finish, repeat this command or run: tallyman resume"
+                 : j->is_all_saved   ? "nothing was saved for resume"
+                                     : "to finish, repeat this command",
+                 custom ? " --session " : "", custom ? p->options.session : "");
+}
+
+static int put_operands(struct put *p, const struct args *args)
+{
+    struct put_job *j = &p->job;
+    struct err e = {0};
+    int r = read_operands(p, args, &e);
+
+    r = r != 0 ? r : open_state(p, &e);
+    if (r == 0) {
+        j->may_repeat_files = args->operand_count > 1;
+        if (j->may_repeat_files) {
+            put_input_warn_of_same_names(&j->files);
+        }
         interrupt_catch();
-        code = count == 1 ? put_one(j, c, buf_slice(&files), skip)
-                          : put_files(j, c, buf_slice(&files), count, skip);
+        r = put_job_run(j, &e);
     }
-    if (r == 0 && unreadable.len > 0) {
-        report_unreadable(j, buf_slice(&unreadable));
-        code = EXIT_FAILED;
-    }
-    buf_free(&unreadable);
-    buf_free(&files);
-    return code;
-}
-
-static int run(struct tus_job *j, const struct args *args)
-{
-    struct err e = {0};
-    struct client *c = NULL;
-    int r = client_open(&c, &j->target, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);
         return r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     }
-    if (tus_session_dir(&j->dir, j->session_given, true, &e) != 0) {
-        buf_clear(&j->dir);
-        if (j->session_given != NULL) {
+    if (j->failed > 0) {
+        report_unfinished(p);
+    }
+    bool complete = report_links(p);
+    complete = report_unreadable(p) && complete;
+    return complete && j->failed == 0 && !(j->verified && j->deleted > 0) ? EXIT_DONE : EXIT_FAILED;
+}
+
+/* Signals are not caught yet, so they end the wait. */
+static int put_locked(struct put *p, const struct args *args)
+{
+    int lock = -1;
+
+    for (unsigned i = 0; i < args->operand_count; i++) {
+        put_input_add_folder(&p->input, args->operand[i]);
+    }
+    for (bool first = true; p->job.files.folders != NULL &&
+                            !put_state_lock_folders(&p->state, p->job.files.folders, &lock);
+         first = false) {
+        if (first) {
+            output_error(VERB, "waiting for another command that sends the same folder");
+        }
+        (void)interrupt_pause_ms(LOCK_POLL_MS);
+    }
+    int code = put_operands(p, args);
+    put_state_close(&p->state); /* first, so that the next command finds this one idle */
+    if (lock >= 0) {
+        (void)os_close(lock);
+    }
+    return code;
+}
+
+static int run(struct put *p, const struct args *args)
+{
+    struct err e = {0};
+    int r = client_open(&p->job.client, &p->options.server, &e);
+
+    r = r != 0 ? r : set_target(p, &e);
+    if (r != 0) {
+        output_error(VERB, "%s", e.text);
+        return r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
+    }
+    if (put_state_init(&p->state, p->options.session, true, &e) != 0) {
+        if (p->options.session != NULL) {
             output_error(VERB, "--session: %s", e.text);
-            client_close(c);
+            put_state_close(&p->state);
             return EXIT_FAILED;
         }
         output_error(VERB, "%s; an interrupted upload will restart from the beginning", e.text);
     }
-    struct put_skip skip;
-    put_skip_begin(&skip, j, c, args->operand, args->operand_count);
-    int code = put_operands(j, c, args, &skip);
-    put_skip_free(&skip);
-    client_close(c);
-    return code;
+    return put_locked(p, args);
 }
 
 int verb_put(int argc, char **argv)
 {
-    struct tus_job job;
+    struct put p = {.options = PUT_OPTIONS_OF(VERB),
+                    .input = {.target = &p.job.target,
+                              .exclude = &p.exclude,
+                              .session_dir = p.state.dir,
+                              .files = &p.job.files},
+                    .job = {.options = &p.options, .state = &p.state}};
     struct args args;
-    struct arg_texts metadata = {0};
+    struct arg_texts metadata = {0}, globs = {0};
     int code = EXIT_USAGE;
-    tus_job_init(&job, VERB);
     const struct arg_option options[] = {
-        OPTION_TEXT("project", &job.project, "ID", "the project, instead of the argument PROJECT"),
-        OPTION_TEXT("filename", &job.filename, "NAME",
+        OPTION_TEXT("project", &p.project, "ID", "the project, instead of the argument PROJECT"),
+        OPTION_TEXT("filename", &p.filename, "NAME",
                     "file name to declare (default: the local name; \"\" for none)"),
         {"meta", ARG_TEXTS, &metadata, "KEY=VALUE",
          .help = "upload metadata for every file; can be repeated"},
-        OPTION_SWITCH("verified", &job.verified,
-                      "print each receipt only once its file is verified at the destination"),
-        TUS_JOB_OPTIONS(job),
+        OPTION_SWITCH("verified", &p.job.verified,
+                      "print each receipt only if the destination holds its file now"),
+        {"exclude", ARG_TEXTS, &globs, "GLOB",
+         .help = "leave out what matches, as rsync does; can be repeated"},
+        OPTION_SWITCH("follow-links", &p.input.follows_links,
+                      "send the files that links inside a folder lead to"),
+        OPTION_SWITCH("again", &p.job.again, "also send files that the server has, or has deleted"),
+        PUT_OPTIONS(p.options),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -258,7 +333,7 @@ int verb_put(int argc, char **argv)
             "Uploads files and prints a receipt for each once the server has synced and verified "
             "it.\n"
             "A folder stands for all files below it, and - for standard input.\n"
-            "Repeating put on a folder sends only its new and changed files.\n"
+            "Of a folder, only the files that the server does not have are sent.\n"
             "Network and server failures are retried. If put is interrupted, repeat the command\n"
             "or run `tallyman resume`; accepted files are not sent again.\n",
         .more =
@@ -266,19 +341,23 @@ int verb_put(int argc, char **argv)
             "else 1.\n"
             "The reason goes to standard error. With --json, standard output also has a code:\n"
             "failed or stopped (continue with `resume`), gone (put the file again),\n"
-            "refused (do not retry), file or session (see the message).\n"
+            "refused (do not retry), deleted, file or session (see the message).\n"
+            "A folder's file that was deleted on the server gets no receipt and is not sent;\n"
+            "only with --verified does it make the exit code 1.\n"
             "If the server no longer has a partial upload, the file is sent from the beginning.\n"
             "Unfinished uploads and the files of folders are recorded in\n"
-            "$XDG_STATE_HOME/tallyman/uploads, or else in ~/.local/state/tallyman/uploads.\n"
-            "To send a whole folder again, give a new --session.\n",
+            "$XDG_STATE_HOME/tallyman/uploads, or else in ~/.local/state/tallyman/uploads.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = ARGS_OPERANDS_MAX,
         .takes_folders = true};
     if (args_begin(&verb, argc, argv, &args, &code)) {
-        bool valid = check_names(&job, &args) && take_metadata(&job, &metadata);
-        code = valid ? output_close(VERB, run(&job, &args)) : EXIT_USAGE;
+        bool valid = check_names(&p, &args) && take_lists(&p, &metadata, &globs);
+        code = valid ? output_close(VERB, run(&p, &args)) : EXIT_USAGE;
     }
-    tus_job_free(&job);
+    client_close(p.job.client);
+    put_files_free(&p.job.files);
+    put_input_free(&p.input);
+    put_exclude_free(&p.exclude);
     return code;
 }

@@ -1,19 +1,14 @@
-/* tallyman resume: goes on with uploads that `put` has not finished.
+/* tallyman resume: goes on with the commands that `put` has not finished, the oldest first.
  *
- * An operand is the file that was being sent, or a session's own file; without operands it is every
- * saved list of files, then every other session. A file that another process is sending is not
- * touched, and counts as not accepted. */
-#include <errno.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
+ * An operand limits it to that file. A command that another process is running is not touched, and
+ * counts as not finished. */
+#include <strings.h>
 
-#include "base/ensure.h"
 #include "cli/verbs.h"
-#include "client/client.h"
-#include "client/put_ahead.h"
-#include "client/put_list.h"
-#include "client/tus_job.h"
+#include "client/put/commands.h"
+#include "client/put/import_sessions.h"
+#include "client/put/report.h"
+#include "client/put/spool.h"
 #include "os/os.h"
 #include "term/args.h"
 #include "term/interrupt.h"
@@ -21,214 +16,180 @@
 
 #define VERB "resume"
 
-struct names {
-    struct buf text; /* each with its NUL */
-    size_t count;
-};
-
-static int take_name(void *ctx, const char *name)
-{
-    struct names *n = ctx;
-    size_t len = strlen(name);
-    if (len == TUS_SESSION_NAME_LEN && strcmp(name + len - 5, ".json") == 0 && name[0] != '.') {
-        buf_put(&n->text, name, len + 1);
-        n->count++;
-    }
-    return 0;
-}
-
-static int by_name(const void *a, const void *b)
-{
-    return memcmp(a, b, TUS_SESSION_NAME_LEN + 1);
-}
-
-/* All sessions of the directory. False: the reason is on standard error. */
-static bool list_sessions(const struct tus_job *j, struct names *n)
-{
-    struct err e = {0};
-    int r = os_list(j->dir.ptr, take_name, n);
-    if (r < 0 && r != -ENOENT) {
-        (void)err_os(&e, r, "list", j->dir.ptr);
-    } else if (n->text.failed) {
-        (void)err_set(&e, ERR_NO_MEMORY, "out of memory");
-    } else {
-        if (n->count > 0) {
-            qsort(n->text.ptr, n->count, TUS_SESSION_NAME_LEN + 1, by_name);
-        }
-        return true;
-    }
-    output_error(VERB, "%s", e.text);
-    return false;
-}
-
-static void path_of(const struct tus_job *j, const struct names *n, size_t i, char *out,
-                    size_t size)
-{
-    int len =
-        snprintf(out, size, "%s/%s", j->dir.ptr, n->text.ptr + i * (TUS_SESSION_NAME_LEN + 1));
-    ensure(len > 0);
-    ensure((size_t)len < size); /* tus_session_dir has left room */
-}
-
 struct resume {
-    struct tus_job *job;
-    struct buf tried; /* keys of the listed files, so that no file is tried twice */
+    struct put_options options;
+    struct put_state state;
+    struct buf commands; /* struct put_command */
+    size_t found;        /* unfinished files */
 };
 
-static bool resume_listed(void *ctx, const struct tus_session *target, struct slice files)
+/* The server that the command began with, or the one that the command line names instead. */
+static int open_client(struct put_job *j, struct err *e)
 {
-    struct resume *r = ctx;
-    struct tus_session entry = *target;
-    struct slice rest = files;
-    size_t count = 0;
+    struct client_target target = j->options->server;
+    const char *server = j->target.server;
+    bool url = strncasecmp(server, "http://", 7) == 0 || strncasecmp(server, "https://", 8) == 0;
 
-    for (const char *file, *filename; put_input_next(&rest, &file, &filename); count++) {
-        char key[PUT_KEY_SIZE];
-
-        (void)snprintf(entry.file, sizeof entry.file, "%s", file);
-        (void)snprintf(entry.filename, sizeof entry.filename, "%s", filename);
-        put_key(&entry, key);
-        buf_put(&r->tried, key, sizeof key);
+    if (target.data == NULL && target.url == NULL) {
+        target.url = url ? server : NULL;
+        target.data = url ? NULL : server;
     }
-    struct client *c = tus_job_open_listed(r->job, target, files);
-    r->job->listed = target;
-    r->job->denied = false;
-    bool done = c != NULL && put_each(r->job, c, files, NULL, NULL) == count;
-    r->job->listed = NULL;
-    client_close(c);
+    return client_open(&j->client, &target, e);
+}
+
+static int send_files(struct put_job *j, bool is_idle, struct err *e)
+{
+    int lock = -1;
+    int r = is_idle && put_state_lock_folders(j->state, j->files.folders, &lock)
+                ? open_client(j, e)
+                : err_set(e, ERR_LOCKED, "%.200s: another tallyman is working on it",
+                          j->files.item[0].shown);
+
+    for (size_t i = 0; r != 0 && i < j->files.count; i++) {
+        put_report_json_error(j->options, j->files.item[i].shown, PUT_CODE_SESSION, e->text, "");
+    }
+    r = r != 0 ? r : put_job_run(j, e);
+    if (lock >= 0) {
+        (void)os_close(lock);
+    }
+    client_close(j->client);
+    return r;
+}
+
+/* Sends the command's unfinished files, or else those that have changed since their receipt. */
+static bool resume_files(struct resume *r, const struct put_command *command, bool changed,
+                         const char *path)
+{
+    struct put_job j = {.options = &r->options,
+                        .state = &r->state,
+                        .verified = command->verified,
+                        .is_resume = true};
+    struct err e = {0};
+
+    r->state.command = 0;
+    bool is_idle = put_state_lock_command(&r->state, command->id);
+    r->state.command = command->id;
+    r->state.verified = command->verified;
+    int result = is_idle || !changed
+                     ? put_command_load(&r->state, changed, path, &j.target, &j.files, &e)
+                     : 0;
+    r->found += j.files.count;
+    if (result == 0 && j.files.count > 0) {
+        result = send_files(&j, is_idle, &e);
+    }
+    if (result != 0) {
+        output_error(VERB, "%s", e.text);
+    }
+    put_files_free(&j.files);
+    return result == 0 && j.failed == 0 && !(j.verified && j.deleted > 0);
+}
+
+static bool resume_commands(struct resume *r, bool changed, const char *path)
+{
+    const struct put_command *all = (const void *)r->commands.ptr;
+    bool done = true;
+
+    for (size_t i = 0; i < r->commands.len / sizeof *all; i++) {
+        done = resume_files(r, &all[i], changed, path) && done;
+    }
     return done;
 }
 
-static bool resume_unlisted(const struct resume *r, const char *path)
+static bool resume_operand(struct resume *r, const char *operand)
 {
-    char key[PUT_KEY_SIZE];
-    struct tus_session session;
-    struct err e = {0};
-    bool readable = tus_session_peek(path, &session, &e) == 0;
-
-    if (readable && r->tried.len > 0) {
-        put_key(&session, key);
-        if (memmem(r->tried.ptr, r->tried.len, key, sizeof key) != NULL) {
-            return true;
-        }
-    }
-    if (e.os_errno == ENOENT) { /* finished since the directory was read */
-        return true;
-    }
-    if (interrupt_came()) {
-        tus_job_skip(r->job, readable ? session.file : path);
-        return false;
-    }
-    return tus_job_resume(r->job, path);
-}
-
-static int resume_all(struct tus_job *j, const struct names *n)
-{
-    struct resume r = {.job = j};
-    bool ok = put_list_resume(j->dir.ptr, resume_listed, &r);
-    for (size_t i = 0; i < n->count; i++) {
-        char path[TUS_PATH_MAX];
-        path_of(j, n, i, path, sizeof path);
-        ok = resume_unlisted(&r, path) && ok;
-    }
-    (void)put_list_clean(j->dir.ptr);
-    ok = ok && put_input_report_spools(j->dir.ptr) == 0;
-    if (ok && n->count == 0 && r.tried.len == 0) {
-        output_error(VERB, "there is nothing to resume in %.1500s", j->dir.ptr);
-    }
-    buf_free(&r.tried);
-    return ok ? EXIT_DONE : EXIT_FAILED;
-}
-
-/* Every session of that file (it may go to more than one project); without one the operand is a
- * session itself. */
-static bool resume_operand(struct tus_job *j, const struct names *n, const char *operand)
-{
-    char file[TUS_PATH_MAX];
+    static const char why[] = "has no unfinished upload";
     char path[TUS_PATH_MAX];
-    bool found = false;
-    bool done = true;
-    struct tus_session session;
-    struct err e = {0};
-    bool absolute = tus_job_absolute(operand, file);
-    for (size_t i = 0; absolute && i < n->count; i++) {
-        path_of(j, n, i, path, sizeof path);
-        if (tus_session_peek(path, &session, &e) == 0 && strcmp(session.file, file) == 0) {
-            found = true;
-            done = !interrupt_came() && tus_job_resume(j, path) && done;
-        }
+    size_t before = r->found;
+    bool done = put_absolute(operand, path) && resume_commands(r, false, path);
+
+    if (r->found == before) {
+        output_error(VERB, "%.300s: %s in %.1000s", operand, why, r->state.dir);
+        put_report_json_error(&r->options, operand, PUT_CODE_SESSION, why, "");
     }
-    if (found) {
-        return done;
-    }
-    if (tus_session_peek(operand, &session, &e) != 0) {
-        output_error(VERB, "%.300s: has no unfinished upload in %.1000s and is not a session file",
-                     operand, j->dir.ptr);
-        tus_job_refuse(j, operand, "the file has no unfinished upload and is not a session file");
-        return false;
-    }
-    return tus_job_resume(j, operand);
+    return done && r->found > before;
 }
 
-static int run(struct tus_job *j, const struct args *args)
+/* Returns how many files the idle commands still wait for. */
+static int64_t end_commands(struct resume *r)
 {
+    const int64_t *idle = (const void *)r->state.idle.ptr;
+    int64_t pending = 0, unfinished;
     struct err e = {0};
-    struct names names = {0};
-    if (j->target.data != NULL && j->target.url != NULL) {
-        output_error(VERB, "--data and --url cannot be combined");
-        return EXIT_USAGE;
+
+    for (size_t i = 0; i < r->state.idle.len / sizeof *idle; i++) {
+        r->state.command = idle[i];
+        if (put_command_end(&r->state, &(struct put_ending){}, &unfinished, &e) != 0) {
+            output_error(VERB, "warning: cannot update %s/folders.sqlite: %s", r->state.dir,
+                         e.text);
+        }
+        pending += unfinished;
     }
-    if (tus_session_dir(&j->dir, j->session_given, false, &e) != 0) {
+    return pending;
+}
+
+static int run(struct resume *r, const struct args *args)
+{
+    struct put_state *s = &r->state;
+    struct err e = {0};
+    int left = put_state_init(s, r->options.session, false, &e);
+
+    left = left == 0 && put_state_exists(s) ? put_state_open(s, true, &e) : left;
+    left = left != 0 ? left : put_import_sessions(s, VERB, &e);
+    if (left < 0 || put_command_list(s, &r->commands, &e) != 0) {
         output_error(VERB, "%s", e.text);
         return EXIT_FAILED;
     }
-    buf_init(&names.text, 0);
-    int code = EXIT_FAILED;
-    if (list_sessions(j, &names)) {
-        interrupt_catch();
-        code = args->operand_count == 0 ? resume_all(j, &names) : EXIT_DONE;
-        for (unsigned i = 0; i < args->operand_count; i++) {
-            if (interrupt_came()) {
-                tus_job_skip(j, args->operand[i]);
-                code = EXIT_FAILED;
-            } else if (!resume_operand(j, &names, args->operand[i])) {
-                code = EXIT_FAILED;
-            }
-        }
+    interrupt_catch();
+    bool done = true;
+    for (unsigned i = 0; i < args->operand_count; i++) {
+        done = resume_operand(r, args->operand[i]) && done;
     }
-    size_t pending = put_list_clean(j->dir.ptr);
+    if (args->operand_count == 0) {
+        done = resume_commands(r, false, NULL);
+        /* Last, because the uploads and waits above can take hours. */
+        done = resume_commands(r, true, NULL) && done;
+        done = done && left == 0 && !s->was_reset && put_spool_report_all(s->dir) == 0;
+    }
+    int64_t pending = end_commands(r);
     if (pending > 0) {
-        output_error(VERB, "files still to upload: %zu%s", pending,
-                     args->operand_count > 0 ? "; resume without operands sends them" : "");
+        output_error(VERB, "files still to upload: %lld; %s", (long long)pending,
+                     args->operand_count > 0 ? "resume without operands sends them"
+                                             : "resume again, or repeat the put command");
+    } else if (done && r->found == 0) {
+        output_error(VERB, "there is nothing to resume in %.1500s", s->dir);
     }
-    buf_free(&names.text);
-    return code;
+    return done ? EXIT_DONE : EXIT_FAILED;
 }
 
 int verb_resume(int argc, char **argv)
 {
-    struct tus_job job;
+    struct resume r = {.options = PUT_OPTIONS_OF(VERB)};
     struct args args;
     int code = EXIT_USAGE;
-    tus_job_init(&job, VERB);
-    const struct arg_option options[] = {TUS_JOB_OPTIONS(job)};
+    const struct arg_option options[] = {PUT_OPTIONS(r.options)};
     const struct arg_verb verb = {
         .name = VERB,
-        .operands = "[FILE|SESSION]...",
+        .operands = "[FILE]...",
         .about =
             "Finishes every interrupted `tallyman put`, including files that it had not started.\n"
-            "With operands, it resumes only the partial uploads of those files or sessions.\n",
+            "With operands, it finishes only those files.\n",
         .more =
             "Each goes to the server it began with, unless --data or --url names where that\n"
             "server is now. Prints one receipt per line. Exit code 0: all are accepted; 1: one is\n"
             "not, the reason is on standard error.\n"
-            "Without operands, a file that has changed or whose partial upload has expired is\n"
-            "sent from the beginning.\n",
+            "A file that has changed or whose partial upload has expired is sent from the\n"
+            "beginning.\n",
         ARG_OPTIONS(options),
         .operands_max = ARGS_OPERANDS_MAX};
-    if (args_begin(&verb, argc, argv, &args, &code)) {
-        code = output_close(VERB, run(&job, &args));
+    if (!args_begin(&verb, argc, argv, &args, &code)) {
+        return code;
     }
-    tus_job_free(&job);
+    if (r.options.server.data != NULL && r.options.server.url != NULL) {
+        output_error(VERB, "--data and --url cannot be combined");
+        return EXIT_USAGE;
+    }
+    code = output_close(VERB, run(&r, &args));
+    put_state_close(&r.state);
+    buf_free(&r.commands);
     return code;
 }

@@ -30,9 +30,10 @@ int os_file_stamp(const char *path, struct os_file_stamp *out)
     }
     out->size = (uint64_t)st.st_size;
     if (!changed_just_now(st.st_ctim, now)) {
-        (void)snprintf(out->text, sizeof out->text, "%lld %lld.%09ld %lld.%09ld",
+        (void)snprintf(out->text, sizeof out->text, "%lld %lld.%09ld %lld.%09ld %llu",
                        (long long)st.st_size, (long long)st.st_mtim.tv_sec, st.st_mtim.tv_nsec,
-                       (long long)st.st_ctim.tv_sec, st.st_ctim.tv_nsec);
+                       (long long)st.st_ctim.tv_sec, st.st_ctim.tv_nsec,
+                       (unsigned long long)st.st_ino);
     }
     return 0;
 }

@@ -4,12 +4,13 @@
 
 #include <stdint.h>
 
-constexpr int OS_FILE_STAMP_SIZE = 96;
+constexpr int OS_FILE_STAMP_SIZE = 128;
 
 struct os_file_stamp {
     uint64_t size;
-    /* Of the size, mtime and ctime. Empty if the file changed so recently that a further change
-     * could leave the same times. */
+    /* Of the size, mtime, ctime and inode; files that were unpacked together differ only in the
+     * last. Empty if the file changed so recently that a further change could leave the same
+     * times. */
     char text[OS_FILE_STAMP_SIZE];
 };
 

@@ -23,6 +23,7 @@
 #include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "files/delivery/deliver_lookup.h"
 #include "files/package/deleted_project.h"
 #include "files/package/file_deletion.h"
 #include "files/package/recheck.h"
@@ -240,6 +241,7 @@ static int start(struct deliver *d, struct err *e)
         log_line(LOG_WARN, "deliver", "cannot start the ledger's thread; archival waits for it");
     }
     if (r == 0) {
+        deliver_lookup_start(d->options);
         d->watch_fd = start_watch(d, "receipts");
         d->request_fd = start_watch(d, REQUESTS_FOLDER);
         log_line(LOG_INFO, "deliver", "ready%s", rebuilt ? ", with a new " DELIVERY_FILE : "");
@@ -322,6 +324,7 @@ int deliver_run(const struct deliver_options *options, bool *left_behind, struct
         r = r == 0 ? last : r;
     }
     *left_behind = !deliver_ledger_stop(&d) || *left_behind;
+    *left_behind = !deliver_lookup_stop() || *left_behind;
     *left_behind = !deliver_disks_stop(&d) || *left_behind;
     if (r != 0 && d.uploads != nullptr && !*left_behind) {
         free_space(options->data);

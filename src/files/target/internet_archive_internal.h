@@ -54,6 +54,7 @@ struct archive {
     struct buf authorization;
     struct buf meta; /* "name: value\n" lines of metadata */
     struct archive_item item;
+    struct buf *listing;  /* optional: takes the response about the item after a good look */
     uint64_t total_bytes; /* of the package */
     uint64_t base_bytes;  /* of the files that are done, for progress */
     bool put;             /* this call has brought a file */

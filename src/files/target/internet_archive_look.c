@@ -199,6 +199,9 @@ bool archive_look(struct archive *a)
         ok = archive_say(a, ARTIFACT_PARKED, ARTIFACT_ITEM, 0,
                          "ask info@archive.org why; or give the project another identifier",
                          "the Archive has hidden the item %s (is_dark)", a->job->identifier);
+    } else if (ok && a->listing != nullptr) {
+        *a->listing = answer.body;
+        answer.body = (struct buf){};
     }
     net_answer_free(&answer);
     buf_free(&url);

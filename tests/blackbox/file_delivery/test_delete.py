@@ -155,13 +155,13 @@ def test_an_unfinished_put_sends_a_deleted_file_only_on_request(files, workdir, 
     late.write_text("late")
     repeated = files.cli(*put, path, late, check=1)
     error = json.loads(repeated.stdout.splitlines()[0])["error"]
-    assert (error["code"], error["message"]) == ("failed", f"{file.id} was deleted")
-    assert f"first remove {error['session']}" in repeated.stderr
+    assert error["code"] == "deleted" and file.id in error["message"] and "put it with --again" in repeated.stderr
     assert "was deleted" in files.cli("resume", *session, check=1).stderr
     assert file.traces(files.server.data) == []
 
-    os.remove(error["session"])
-    if not wanted:
+    if wanted:
+        files.cli(*put, "--again", path)
+    else:
         path.unlink()
         files.cli(*put, late)
     files.cli("resume", *session)

@@ -171,9 +171,7 @@ class FakeTus(Fake):
 
     def handle(self, request):
         if request.path == "/files/receipts":
-            known = [self.uploads.get(name) for name in json.loads(request.body)["object_ids"]]
-            return Reply(200, {"files": [{"state": "accepted", "receipt": upload.receipt} if upload and upload.receipt
-                                         else {"state": "absent"} for upload in known]})
+            return self.confirm(json.loads(request.body))
         if request.method == "POST":
             return self.create(request)
         name = request.path.rsplit("/", 1)[1]
@@ -203,6 +201,17 @@ class FakeTus(Fake):
             self.settle(name, upload)
         return Reply(204, b"", [("Upload-Offset", len(upload.data)), ("Upload-Expires", self.expires),
                                 *self.receipt_header(upload)])
+
+    def confirm(self, question):
+        """It finds nothing by name, and every delivery is pending until its status has been read."""
+        def state(name):
+            if name not in self.uploads or not self.uploads[name].receipt:
+                return {"state": "absent"}
+            seen = any(request.path == f"/api/v1/artifacts/{name}" for request in self.requests[-2:])
+            return {"state": "accepted", "receipt": self.uploads[name].receipt,
+                    "destination": "present" if seen else "pending"}
+
+        return Reply(200, {"files": list(map(state, question.get("object_ids") or [None] * len(question["files"])))})
 
     def create(self, request):
         assert re.fullmatch(r"/(\w+/)?files/", request.path), request.path

@@ -1,5 +1,7 @@
 """Runs `tallyman put`, and reads its receipts."""
+import contextlib
 import json
+import sqlite3
 import subprocess
 
 from command_line import TALLYMAN, clean_environment
@@ -35,12 +37,22 @@ class Sender:
         return subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
                                 stdin=subprocess.DEVNULL)
 
+    def in_records(self, sql, *values):
+        database = self.sessions / "folders.sqlite"
+        if not database.exists():
+            return []
+        with contextlib.closing(sqlite3.connect(database, timeout=HANG_SECONDS)) as db, db:
+            return db.execute(sql, values).fetchall()
+
     def left(self):
-        """Everything but the lasting records of folders."""
-        return sorted(set(self.sessions.glob("*")) - set(self.sessions.glob("folders.*")))
+        """Everything but the lasting records of folders: the state of each row, and the names of other files."""
+        rows = self.in_records("SELECT state FROM files JOIN folders ON id = folder WHERE command OR NOT whole")
+        files = set(self.sessions.glob("*")) - set(self.sessions.glob("folders.*"))
+        return sorted([state for state, in rows] + [file.name for file in files])
 
     def partial(self):
-        return sorted(self.sessions.glob("*.json"))
+        """The uploads that were begun, and whose receipts were not printed."""
+        return [id for id, in self.in_records("SELECT object_id FROM files WHERE state IN ('uploading', 'unverified')")]
 
 
 def receipts(done):

@@ -83,7 +83,7 @@ def test_json_and_several_files(sender, tmp_path):
     assert [s.split(": ", 1)[1] for s in said] == [
         f"{tmp_path}/pipe: is not a regular file", f"open {tmp_path}/missing: No such file or directory",
         "2 of 4 files were not uploaded; to finish, repeat this command or run: tallyman resume"]
-    assert sorted(path.suffix for path in sender.left()) == [".done", ".done", ".list"]
+    assert sender.left() == ["accepted", "accepted", "wanted", "wanted"]
 
 
 @pytest.mark.parametrize("options, name", [([], b"data.bin"), (["--filename", "n\u00fc/x"], "n\u00fc/x".encode()),
@@ -119,7 +119,7 @@ def test_usage_of_resume(sender):
 
 
 def test_json_tells_failures(sender, tmp_path):
-    """A line a file, in their order, whatever became of it; a session where it can be gone on with."""
+    """A line a file, in their order, whatever became of it."""
     good, refused, broken, absent = (sender.file(name=n) for n in ("good", "refused", "broken", "absent"))
     refused.write_bytes(bytes(2**20))  # large files go one at a time
     broken.write_bytes(bytes(2**21))
@@ -134,8 +134,7 @@ def test_json_tells_failures(sender, tmp_path):
     assert [list(line) for line in lines[1:]] == [["file", "error"]] * 3
     assert [line["error"]["code"] for line in lines[1:]] == ["refused", "failed", "file"]
     assert "ERR_CHECKSUM_MISMATCH" in lines[1]["error"]["message"] and list(lines[1]["error"]) == ["code", "message"]
-    (left,) = sender.sessions.glob("*.json")
-    assert lines[2]["error"]["session"].endswith(os.path.basename(left)) and "403" in lines[2]["error"]["message"]
+    assert len(sender.partial()) == 1 and lines[2]["error"]["expires"] == fake.expires and "403" in lines[2]["error"]["message"]
     assert "absent" in lines[3]["error"]["message"]
 
 
@@ -309,7 +308,7 @@ def test_gives_up(sender, tmp_path, faults, words, kept, requests):
     assert words in done.stderr, done.stderr
     assert len(fake.requests) == requests, fake.log()
     assert len(sender.partial()) == kept
-    assert (b"continue with: tallyman resume " + os.fsencode(sender.sessions) in done.stderr) == bool(kept)
+    assert (b"or run: tallyman resume" in done.stderr) == bool(sender.left())
 
 
 @pytest.mark.parametrize("location", [
@@ -458,17 +457,14 @@ def test_session_of_a_killed_put(sender, tmp_path):
     wait_until_stamped(file)
     with FakeTus(tmp_path) as fake:
         process = stalled(sender, fake, file)
-        session, = sender.partial()
-        assert stat.S_IMODE(session.stat().st_mode) == 0o600
-        assert stat.S_IMODE(session.parent.stat().st_mode) == 0o700
+        assert stat.S_IMODE((sender.sessions / "folders.sqlite").stat().st_mode) == 0o600
+        assert stat.S_IMODE(sender.sessions.stat().st_mode) == 0o700
         name, = fake.uploads
-        seen = json.loads(session.read_bytes())
         found = file.stat()
-        assert seen.pop("stamp") == "%d %d.%09d %d.%09d" % (
-            len(BODY), *divmod(found.st_mtime_ns, 10**9), *divmod(found.st_ctime_ns, 10**9))
-        assert seen == {"upload_url": f"http://localhost/files/{name}", "object_id": name, "project": "demo",
-                        "filename": "data.bin", "checksum": fake.uploads[name].metadata["checksum"].decode(),
-                        "size_bytes": len(BODY), "server": str(tmp_path), "file": str(file)}
+        stamp = "%d %d.%09d %d.%09d %d" % (
+            len(BODY), *divmod(found.st_mtime_ns, 10**9), *divmod(found.st_ctime_ns, 10**9), found.st_ino)
+        assert sender.in_records("SELECT upload_url, object_id, checksum, stamp FROM files") == [
+            (f"http://localhost/files/{name}", name, fake.uploads[name].metadata["checksum"].decode(), stamp)]
         # While it runs, nobody else takes the upload over.
         for verb in (["put", "--project", "demo", *fake.options, file], ["resume"]):
             other = sender.run(*verb)
@@ -481,7 +477,7 @@ def test_session_of_a_killed_put(sender, tmp_path):
     assert fake.requests[-1].headers["upload-offset"] == "400000"
 
 
-@pytest.mark.parametrize("operand", ["all", "file", "relative", "session"])
+@pytest.mark.parametrize("operand", ["all", "file", "relative"])
 @pytest.mark.parametrize("tcp", [False, True])
 def test_resume(sender, tmp_path, operand, tcp):
     file = sender.file("n\udcff.bin" if operand == "file" else "data.bin", content=BODY)
@@ -489,7 +485,7 @@ def test_resume(sender, tmp_path, operand, tcp):
         process = stalled(sender, fake, file)
         process.kill()
         process.communicate()
-        operands = {"all": [], "file": [file], "relative": [file.name], "session": sender.partial()}[operand]
+        operands = {"all": [], "file": [file], "relative": [file.name]}[operand]
         done = sender.run("resume", *operands, cwd=tmp_path)
         check_accepted(fake, done, sender, BODY)
         assert fake.log() == ["POST", "PATCH", "HEAD", "PATCH"]
@@ -507,11 +503,10 @@ def test_signal_leaves_the_session(sender, tmp_path, number):
         process.send_signal(number)
         out, said = process.communicate(timeout=40)  # before the request times out
         assert process.returncode == 1 and out == b""
-        session, = sender.partial()
-        assert f"continue with: tallyman resume {session}\n".encode() in said
+        assert len(sender.partial()) == 1 and b"or run: tallyman resume\n" in said
         if number == signal.SIGINT:  # no answer had told it when the upload expires but the 201
             assert b"the server keeps the partial upload until Sat, 28 Nov 2093 10:00:00 GMT" in said
-        check_accepted(fake, sender.run("resume", session), sender, BODY)
+        check_accepted(fake, sender.run("resume"), sender, BODY)
 
 
 def test_json_tells_what_a_signal_left(sender, tmp_path):
@@ -524,7 +519,7 @@ def test_json_tells_what_a_signal_left(sender, tmp_path):
     lines = [json.loads(line) for line in out.splitlines()]
     assert process.returncode == 1 and [line["file"] for line in lines] == [str(first), str(second)]
     assert [line["error"]["code"] for line in lines] == ["stopped", "stopped"]
-    assert lines[0]["error"]["session"] == str(*sender.sessions.glob("*.json")) and "session" not in lines[1]["error"]
+    assert "expires" in lines[0]["error"] and "expires" not in lines[1]["error"]
 
 
 def test_json_of_resume(sender, tmp_path):
@@ -532,7 +527,7 @@ def test_json_of_resume(sender, tmp_path):
     files = [sender.file(name, BODY + name.encode()) for name in ("first", "second")]
     with FakeTus(tmp_path, [("PATCH", Instead(403, read=0))] * 2 + [("PATCH", Stall(1000))]) as fake:
         sender.put(fake, *files)
-        assert sorted(path.suffix for path in sender.left()) == [".json", ".json", ".list"]
+        assert sender.left() == ["uploading"] * 2
         process = sender.start("resume", "--json")
         wait_for(lambda: fake.log().count("PATCH") == 3)
         process.send_signal(signal.SIGTERM)
@@ -552,7 +547,7 @@ def test_signal_while_waiting(sender, tmp_path):
         process.stderr.readline()  # "trying again in 500 s"
         process.send_signal(signal.SIGINT)
         out, said = process.communicate(timeout=20)  # before the wait ends
-    assert process.returncode == 1 and out == b"" and b"continue with" in said
+    assert process.returncode == 1 and out == b"" and b"or run: tallyman resume" in said
 
 
 def test_only_the_same_is_gone_on_with(sender, tmp_path):
@@ -564,15 +559,12 @@ def test_only_the_same_is_gone_on_with(sender, tmp_path):
         for args in (["--project", "other"], ["--project", "demo", "--filename", "x"]):
             assert sender.run("put", *args, *fake.options, file).returncode == 0
         assert fake.log().count("POST") == 3 and len(sender.partial()) == 1
-        file.write_bytes(BODY[:-1] + b"!")
-        changed = sender.run("resume", file)
-        assert changed.returncode == 1 and b"has changed since its upload began" in changed.stderr
-        file.write_bytes(BODY + b"!")
-        assert sender.run("resume", file).returncode == 1
-        assert len(sender.partial()) == 1
         file.unlink()
         missing = sender.run("resume")
         assert missing.returncode == 1 and b"No such file" in missing.stderr and len(sender.partial()) == 1
+        file.write_bytes(BODY[:-1] + b"!")
+        assert sender.run("resume", file).returncode == 0 and sender.left() == []
+        assert fake.log().count("POST") == 4 and fake.accepted[-1].data == BODY[:-1] + b"!"
 
 
 def test_resume_of_a_forgotten_upload(sender, tmp_path):
@@ -583,9 +575,8 @@ def test_resume_of_a_forgotten_upload(sender, tmp_path):
         process.communicate()
         fake.uploads.clear()
         done = sender.run("resume", file)
-        assert done.returncode == 1 and b"put it again" in done.stderr and sender.partial() == []
-        assert fake.log().count("POST") == 1
-        check_accepted(fake, sender.run("resume"), sender, BODY)
+        assert b"starting over" in done.stderr
+        check_accepted(fake, done, sender, BODY)
 
 
 def test_server_that_moved(sender, tmp_path):
@@ -599,30 +590,6 @@ def test_server_that_moved(sender, tmp_path):
         fake.uploads, fake.ids = uploads, ids
         assert sender.run("resume").returncode == 1  # nobody listens at the old place
         check_accepted(fake, sender.run("resume", *fake.options), sender, BODY)
-
-
-@pytest.mark.parametrize("change", [
-    {"upload_url": "http://elsewhere.test/files/{id}"}, {"upload_url": None}, {"object_id": "x"}, {"size_bytes": 2**63},
-    {"size_bytes": -1}, {"checksum": "blake3:00"}, {"checksum": "sha256:" + "0" * 64}, {"file": "relative"}, {"file": 7},
-    {"server": None}, {"project": []}, {"filename": 1}, {"file_base64": "AA=="}, None])
-def test_damaged_session(sender, tmp_path, change):
-    file = sender.file(content=BODY)
-    with FakeTus() as fake:
-        process = stalled(sender, fake, file)
-        process.kill()
-        process.communicate()
-        session, = sender.partial()
-        seen = json.loads(session.read_bytes())
-        if change is None:
-            session.write_bytes(b"{")
-        else:
-            name, value = next(iter(change.items()))
-            seen[name] = value.replace("{id}", seen["object_id"]) if isinstance(value, str) else value
-            session.write_text(json.dumps({k: v for k, v in seen.items() if v is not None}))
-        before = len(fake.requests)
-        done = sender.run("resume", session)
-        assert done.returncode == 1 and len(fake.requests) == before
-        assert b"is not an upload session" in done.stderr or b"is not on http://127.0.0.1" in done.stderr or b"not a session" in done.stderr
 
 
 def test_resume_of_several(sender, tmp_path):
@@ -646,10 +613,7 @@ def test_session_of_something_else_does_not_stop_a_put(sender, tmp_path, name, v
         process = stalled(sender, fake, file)
         process.kill()
         process.communicate()
-        session, = sender.partial()
-        seen = json.loads(session.read_bytes())
-        seen[name] = value.replace("{id}", seen["object_id"]) if isinstance(value, str) else value
-        session.write_text(json.dumps(seen))
+        sender.in_records(f"UPDATE files SET {name} = replace(?, '{{id}}', object_id)", value)
         check_accepted(fake, sender.put(fake, file), sender, BODY, uploads=2)
 
 
@@ -659,9 +623,9 @@ def test_damaged_session_does_not_stop_a_put(sender, tmp_path):
         process = stalled(sender, fake, file)
         process.kill()
         process.communicate()
-        sender.partial()[0].write_bytes(b"\0" * 300)
+        (sender.sessions / "folders.sqlite").write_bytes(b"\1" * 300)
         done = sender.put(fake, file)
-    assert b"is damaged and is not used" in done.stderr
+    assert b"is damaged and was reset" in done.stderr
     check_accepted(fake, done, sender, BODY, uploads=2)
 
 

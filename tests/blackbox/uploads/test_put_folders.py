@@ -3,7 +3,6 @@ import contextlib
 import json
 import os
 import shutil
-import sqlite3
 import threading
 
 import pytest
@@ -32,13 +31,8 @@ def names(fake):
     return sorted(upload.metadata["filename"].decode() for upload in fake.accepted)
 
 
-def in_records(sender, sql):
-    with contextlib.closing(sqlite3.connect(sender.sessions / "folders.sqlite")) as db, db:
-        return db.execute(sql).fetchall()
-
-
 def recorded(sender):
-    return [name.decode() for name, in in_records(sender, "SELECT name FROM files ORDER BY name")]
+    return [name.decode() for name, in sender.in_records("SELECT name FROM files ORDER BY name")]
 
 
 def test_a_repeat_sends_only_new_and_changed_files(sender, scans):
@@ -64,9 +58,9 @@ def test_a_repeat_sends_only_new_and_changed_files(sender, scans):
 def test_an_unchanged_file_is_not_read(sender, scans):
     with FakeTus() as fake:
         wait_for(lambda: sender.put(fake, scans).returncode == 0
-                 and not in_records(sender, "SELECT 1 FROM files WHERE stamp = ''"))
+                 and not sender.in_records("SELECT 1 FROM files WHERE stamp = ''"))
         os.utime(scans / "a", (0, (scans / "a").stat().st_mtime))  # only its ctime changes
-        in_records(sender, "UPDATE files SET checksum = 'blake3:0'")
+        sender.in_records("UPDATE files SET checksum = 'blake3:0'")
         sender.put(fake, scans)
     assert names(fake) == ["a", "a", "empty", "sub/z"]
 
@@ -111,7 +105,7 @@ def test_two_commands_at_once_store_nothing_twice(sender, scans):
 
 
 @pytest.mark.parametrize("fault", ["lost", "kill and repeat", "kill and resume"])
-@pytest.mark.parametrize("number", range(1, 7))
+@pytest.mark.parametrize("number", range(1, 8))
 def test_a_fault_at_any_request_stores_each_file_once(sender, scans, fault, number):
     started, counting, seen = threading.Event(), threading.Lock(), []
 
@@ -135,7 +129,7 @@ def test_a_fault_at_any_request_stores_each_file_once(sender, scans, fault, numb
             assert sender.run("resume").returncode == 0 and len(fake.accepted) == 3
         for _ in range(2):
             assert len(receipts(sender.put(fake, scans))) == 3
-    assert names(fake) == ["a", "empty", "sub/z"] and {file.suffix for file in sender.left()} <= {".part"}
+    assert names(fake) == ["a", "empty", "sub/z"] and sender.left() == []
 
 
 def test_an_unreadable_folder_stops_no_other_file(sender, scans):
@@ -156,8 +150,10 @@ def test_a_file_that_always_fails_piles_up_no_state(sender, scans):
     with FakeTus() as fake:
         for night in range(4):
             sender.file(f"scans/night-{night}")
-            assert sender.put(fake, scans).returncode == 1
-    assert len(fake.accepted) == 7 and sorted(file.suffix for file in sender.left()) == [".done", ".list"]
+            assert sender.put(fake, "--follow-links", scans).returncode == 1
+        assert len(fake.accepted) == 7 and sender.left() == ["accepted", "wanted"]
+        assert sender.put(fake, "--follow-links", "--exclude", "broken", scans).returncode == 0
+    assert len(fake.accepted) == 7 and sender.left() == []
 
 
 def test_records_go_with_their_files_but_not_with_an_absent_disk(sender, scans):
@@ -173,11 +169,11 @@ def test_records_go_with_their_files_but_not_with_an_absent_disk(sender, scans):
         shutil.rmtree(scans / "sub")
         sender.put(fake, scans)
         assert recorded(sender) == ["a", "sub/z"]
-        in_records(sender, "UPDATE files SET missing_since_day = missing_since_day - 401 WHERE missing_since_day")
+        sender.in_records("UPDATE files SET missing_since_day = missing_since_day - 401 WHERE missing_since_day")
         sender.put(fake, scans)
         assert recorded(sender) == ["a"]
         (scans / "a").rename(scans / "b")
-        in_records(sender, "UPDATE folders SET used_day = used_day - 401")
+        sender.in_records("UPDATE folders SET used_day = used_day - 401")
         sender.put(fake, scans.rename(sender.path / "moved"))
         assert recorded(sender) == ["b"]
 
@@ -243,7 +239,7 @@ def test_a_restored_server_gets_what_it_lacks(make_server, sender, scans):
     sender.file("scans/y-lost")
     deleted, lost = site.put("--verified")[3:]
     site.server.cli("artifact", "delete", deleted, "--yes", check=0)
-    assert site.put() == [*kept, deleted, lost]
+    assert site.put() == [*kept, lost] and b"was deleted" in site.message
     assert site.put("--verified", code=1) == [*kept, lost] and b"was deleted" in site.message
     site.server.cli("backup", sender.path / "backup", check=0)
     site.server.stop()
@@ -251,7 +247,7 @@ def test_a_restored_server_gets_what_it_lacks(make_server, sender, scans):
     site.server.cli("restore", sender.path / "backup", "--number", "1", check=0)
     site.server.start()
     after = site.put()
-    assert after[:3] == kept and after[-1] != lost and b"skipped 4 of 5" in site.message
+    assert after[:3] == kept and after[-1] != lost and b"skipped 3 of 5" in site.message
     assert site.put() == after
 
 

@@ -168,16 +168,15 @@ def test_verified_fails_for_a_file_that_changes_while_it_waits_for_the_next(send
     assert [upload.data for upload in fake.accepted] == [b"abc", b"abc", b"xyz"] and sender.left() == []
 
 
-def test_resume_reports_a_missing_file_and_a_damaged_list(sender):
+def test_resume_reports_a_missing_file_and_a_damaged_state(sender):
     with FakeTus() as fake:
         files, _ = interrupt_third_of_six(sender, fake)
         files[4].unlink()
         result = sender.run("resume")
         assert result.returncode == 1 and b"f4: No such file" in result.stderr and len(fake.accepted) == 5
-        (saved,) = sender.sessions.glob("*.list")
-        saved.write_bytes(saved.read_bytes()[:-1])
-        assert b"cannot read this list" in sender.run("resume").stderr
-        saved.unlink()
+        (sender.sessions / "folders.sqlite").write_bytes(b"\1" * 300)
+        result = sender.run("resume")
+        assert result.returncode == 1 and b"repeat any put that was not finished" in result.stderr
         assert sender.run("resume").returncode == 0 and sender.left() == []
 
 
@@ -197,7 +196,7 @@ def test_folder(sender, workdir):
         result = sender.put(fake, f"{workdir}/")
         assert b"contains no files" in sender.put(fake, workdir / "sub" / "empty").stderr
         assert sender.put(fake, workdir, "--filename", "x").returncode == 2
-    assert result.returncode == 0 and result.stderr.count(b": skipped: ") == 2
+    assert result.returncode == 0 and b"pipe: skipped: " in result.stderr and b"skipped 1 link" in result.stderr
     uploads = [fake.uploads[receipt["object_id"]] for receipt in receipts(result)]
     assert [upload.metadata["filename"].decode() for upload in uploads] == names
     assert_each_stored_once(sender, fake, files)
@@ -248,7 +247,7 @@ def test_bad_file_in_a_folder_duplicates_nothing(sender, workdir, glob, repaired
     (folder / "b.txt").symlink_to("nowhere")
     with FakeTus() as fake:
         def put():
-            return sender.put(fake, *(sorted(folder.iterdir()) if glob else [folder])).returncode
+            return sender.put(fake, "--follow-links", *(sorted(folder.iterdir()) if glob else [folder])).returncode
 
         assert [put(), put()] == [1, 1]
         (folder / "b.txt").unlink()

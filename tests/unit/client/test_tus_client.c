@@ -15,8 +15,8 @@
 
 #include <cmocka.h>
 
-#include "client/tus_client_internal.h"
-#include "client/tus_job.h"
+#include "client/put/state.h"
+#include "client/tus/tus_client_internal.h"
 #include "net/retry_after.h"
 #include "os/os.h"
 #include "term/interrupt.h"
@@ -210,9 +210,7 @@ static void test_first_line(void **state)
 
 static struct tus_session sample(void)
 {
-    struct tus_session s = {.server = "/srv/data",
-                            .file = "/tmp/a \"file\"",
-                            .upload_url = "http://localhost/files/abc",
+    struct tus_session s = {.upload_url = "http://localhost/files/abc",
                             .object_id = "abc",
                             .project = "demo",
                             .filename = "n\xc3\xbc",
@@ -371,195 +369,47 @@ static void test_hash_of_what_is_none(void **state)
 
 /* ---- sessions ---- */
 
-static void assert_same(const struct tus_session *a, const struct tus_session *b)
-{
-    assert_string_equal(a->server, b->server);
-    assert_string_equal(a->file, b->file);
-    assert_string_equal(a->upload_url, b->upload_url);
-    assert_string_equal(a->object_id, b->object_id);
-    assert_string_equal(a->project, b->project);
-    assert_string_equal(a->filename, b->filename);
-    assert_string_equal(a->checksum, b->checksum);
-    assert_int_equal(a->size_bytes, b->size_bytes);
-}
+static struct put_state chosen;
 
-static void test_session(void **state)
+static int choose_directory(const char *given, bool make)
 {
-    (void)state;
-    struct tus_session s = sample();
-    struct tus_session back;
-    struct tus_kept kept;
-    struct tus_kept second;
-    struct err e = {0};
-    struct stat st;
-    memcpy(s.file, "/tmp/\xff\"\n", sizeof "/tmp/\xff\"\n"); /* a name that JSON cannot hold */
-    assert_int_equal(tus_session_write(dir, &s, &kept, &e), 0);
-    assert_int_equal(stat(kept.path, &st), 0);
-    assert_int_equal(st.st_mode & 0777, 0600);
-    assert_int_equal(tus_session_read(kept.path, &back, &second, &e), ERR_LOCKED);
-    assert_int_equal(second.fd, -1);
-    assert_int_equal(tus_session_peek(kept.path, &back, &e), 0);
-    assert_same(&s, &back);
-    char path[TUS_PATH_MAX];
-    memcpy(path, kept.path, sizeof path);
-    tus_session_leave(&kept);
-    assert_int_equal(tus_session_read(path, &back, &kept, &e), 0);
-    assert_same(&s, &back);
-    /* Another process writes its own in the meantime: that one is not ours to remove. */
-    assert_int_equal(tus_session_write(dir, &s, &second, &e), 0);
-    tus_session_remove(&kept);
-    assert_int_equal(stat(path, &st), 0);
-    tus_session_remove(&second);
-    assert_int_equal(stat(path, &st), -1);
-    tus_session_remove(&second);
-    assert_int_equal(tus_session_read(path, &back, &kept, &e), ERR_NOT_FOUND);
-    assert_int_equal(tus_session_peek(path, &back, &e), ERR_IO);
-    s.filename[0] = '\0';
-    assert_int_equal(tus_session_write(dir, &s, &kept, &e), 0);
-    assert_int_equal(tus_session_peek(path, &back, &e) != 0, 1); /* another name, another session */
-    assert_int_equal(tus_session_peek(kept.path, &back, &e), 0);
-    assert_same(&s, &back);
-    tus_session_remove(&kept);
-}
-
-static void test_session_name(void **state)
-{
-    (void)state;
-    char a[TUS_SESSION_NAME_LEN + 1];
-    char b[TUS_SESSION_NAME_LEN + 1];
-    struct tus_session s = sample();
-    tus_session_name(&s, a);
-    assert_int_equal(strlen(a), TUS_SESSION_NAME_LEN);
-    memcpy(s.upload_url, "http://localhost/files/other", sizeof "http://localhost/files/other");
-    memcpy(s.object_id, "other", sizeof "other");
-    tus_session_name(&s, b);
-    assert_string_equal(a, b); /* where it is sent to is not what it is for */
-    char *const fields[] = {s.server, s.file, s.project, s.filename, s.checksum};
-    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
-        char saved = fields[i][1];
-        fields[i][1] = '~';
-        tus_session_name(&s, b);
-        assert_string_not_equal(a, b);
-        fields[i][1] = saved;
-    }
-    /* Fields do not run into each other. */
-    memcpy(s.project, "de", sizeof "de");
-    memcpy(s.filename, "mon\xc3\xbc", sizeof "mon\xc3\xbc");
-    tus_session_name(&s, b);
-    assert_string_not_equal(a, b);
-}
-
-/* Each call of the writing fails once; nothing is left over. */
-static int failing_call;
-
-static int fail_open(const char *path, int flags, unsigned mode)
-{
-    return failing_call == 0 ? -ENOSPC : os_real.open(path, flags, mode);
-}
-static int64_t fail_pwrite(int fd, const void *p, size_t n, uint64_t offset)
-{
-    return failing_call == 1 ? -ENOSPC : os_real.pwrite(fd, p, n, offset);
-}
-static int fail_fsync(int fd)
-{
-    struct os_stat st;
-    bool directory = os_real.fstat(fd, &st) == 0 && S_ISDIR(st.mode);
-    return failing_call == (directory ? 5 : 2) ? -EIO : os_real.fsync(fd);
-}
-static int fail_flock(int fd, int operation)
-{
-    return failing_call == 3 ? -ENOLCK : os_real.flock(fd, operation);
-}
-static int fail_rename(const char *from, const char *to)
-{
-    return failing_call == 4 ? -EIO : os_real.rename(from, to);
-}
-
-static int count_names(void *ctx, const char *name)
-{
-    (void)name;
-    ++*(unsigned *)ctx;
-    return 0;
-}
-
-static void test_session_faults(void **state)
-{
-    (void)state;
-    struct tus_session s = sample();
-    struct tus_session back;
-    struct tus_kept kept;
-    struct os_table table = os_real;
-    unsigned before = 0;
-    assert_int_equal(os_list(dir, count_names, &before), 0);
-    table.open = fail_open;
-    table.pwrite = fail_pwrite;
-    table.fsync = fail_fsync;
-    table.flock = fail_flock;
-    table.rename = fail_rename;
-    for (failing_call = 0; failing_call < 6; failing_call++) {
-        struct err e = {0};
-        unsigned after = 0;
-        os_install(&table);
-        int r = tus_session_write(dir, &s, &kept, &e);
-        os_install(NULL);
-        assert_int_equal(r, failing_call < 2 ? ERR_NO_SPACE : ERR_IO);
-        assert_int_equal(kept.fd, -1);
-        assert_int_equal(os_list(dir, count_names, &after), 0);
-        assert_int_equal(after, before + (failing_call == 5 ? 1 : 0)); /* renamed, not synced */
-    }
-    struct err e = {0};
-    assert_int_equal(tus_session_write(dir, &s, &kept, &e), 0);
-    char path[TUS_PATH_MAX];
-    memcpy(path, kept.path, sizeof path);
-    tus_session_leave(&kept);
-    os_install(&table);
-    failing_call = 3;
-    assert_int_equal(tus_session_read(path, &back, &kept, &e), ERR_IO);
-    assert_int_equal(kept.fd, -1);
-    os_install(NULL);
-    assert_int_equal(os_unlink(path), 0);
+    int r = put_state_init(&chosen, given, make, &(struct err){0});
+    put_state_close(&chosen);
+    return r;
 }
 
 static void test_session_directory(void **state)
 {
     (void)state;
-    struct buf out = {0};
-    struct err e = {0};
     struct stat st;
     assert_int_equal(setenv("XDG_STATE_HOME", in_dir("xdg/a"), 1), 0);
-    assert_int_equal(tus_session_dir(&out, NULL, false, &e), 0);
-    assert_string_equal(out.ptr, in_dir("xdg/a/tallyman/uploads"));
-    assert_int_equal(stat(out.ptr, &st), -1);
-    buf_clear(&out);
-    assert_int_equal(tus_session_dir(&out, NULL, true, &e), 0);
-    assert_int_equal(stat(out.ptr, &st), 0);
+    assert_int_equal(choose_directory(NULL, false), 0);
+    assert_string_equal(chosen.dir, in_dir("xdg/a/tallyman/uploads"));
+    assert_int_equal(stat(chosen.dir, &st), -1);
+    assert_int_equal(choose_directory(NULL, true), 0);
+    assert_int_equal(stat(chosen.dir, &st), 0);
     assert_int_equal(st.st_mode & 0777, 0700);
-    buf_clear(&out);
     assert_int_equal(setenv("XDG_STATE_HOME", "relative", 1), 0);
     assert_int_equal(setenv("HOME", "/var/empty", 1), 0);
-    assert_int_equal(tus_session_dir(&out, NULL, false, &e), 0);
-    assert_string_equal(out.ptr, "/var/empty/.local/state/tallyman/uploads");
-    buf_clear(&out);
+    assert_int_equal(choose_directory(NULL, false), 0);
+    assert_string_equal(chosen.dir, "/var/empty/.local/state/tallyman/uploads");
     assert_int_equal(unsetenv("XDG_STATE_HOME"), 0);
     assert_int_equal(unsetenv("HOME"), 0);
-    assert_int_equal(tus_session_dir(&out, NULL, false, &e), ERR_USAGE);
-    assert_int_equal(tus_session_dir(&out, "", false, &e), ERR_USAGE);
-    assert_int_equal(tus_session_dir(&out, in_dir("given"), true, &e), 0);
-    assert_int_equal(stat(out.ptr, &st), 0);
-    buf_clear(&out);
-    assert_int_equal(tus_session_dir(&out, in_dir("abc/below"), true, &e), ERR_IO);
-    buf_clear(&out);
+    assert_int_equal(choose_directory(NULL, false), ERR_USAGE);
+    assert_int_equal(choose_directory("", false), ERR_USAGE);
+    assert_int_equal(choose_directory(in_dir("given"), true), 0);
+    assert_int_equal(stat(chosen.dir, &st), 0);
+    assert_int_equal(choose_directory(in_dir("abc/below"), true), ERR_IO);
     char *large = calloc(1, TUS_PATH_MAX);
     assert_non_null(large);
     memset(large, 'x', TUS_PATH_MAX - 1);
-    assert_int_equal(tus_session_dir(&out, large, true, &e), ERR_USAGE);
+    assert_int_equal(choose_directory(large, true), ERR_USAGE);
     char absolute[TUS_PATH_MAX];
-    assert_false(tus_job_absolute(large, absolute));
+    assert_false(put_absolute(large, absolute));
     free(large);
-    buf_free(&out);
-    assert_true(tus_job_absolute("/a/../b", absolute));
+    assert_true(put_absolute("/a/../b", absolute));
     assert_string_equal(absolute, "/a/../b");
-    assert_true(tus_job_absolute("b", absolute));
+    assert_true(put_absolute("b", absolute));
     assert_true(absolute[0] == '/' && strcmp(absolute + strlen(absolute) - 2, "/b") == 0);
 }
 
@@ -658,14 +508,19 @@ static int remove_dir(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_resolve),        cmocka_unit_test(test_resolve_of_long_ones),
-        cmocka_unit_test(test_object_id),      cmocka_unit_test(test_number),
-        cmocka_unit_test(test_retry_after),    cmocka_unit_test(test_wait),
-        cmocka_unit_test(test_first_line),     cmocka_unit_test(test_receipt),
-        cmocka_unit_test(test_hash),           cmocka_unit_test(test_hash_of_what_is_none),
-        cmocka_unit_test(test_session),        cmocka_unit_test(test_session_name),
-        cmocka_unit_test(test_session_faults), cmocka_unit_test(test_session_directory),
-        cmocka_unit_test(test_time_left),      cmocka_unit_test(test_interrupt),
+        cmocka_unit_test(test_resolve),
+        cmocka_unit_test(test_resolve_of_long_ones),
+        cmocka_unit_test(test_object_id),
+        cmocka_unit_test(test_number),
+        cmocka_unit_test(test_retry_after),
+        cmocka_unit_test(test_wait),
+        cmocka_unit_test(test_first_line),
+        cmocka_unit_test(test_receipt),
+        cmocka_unit_test(test_hash),
+        cmocka_unit_test(test_hash_of_what_is_none),
+        cmocka_unit_test(test_session_directory),
+        cmocka_unit_test(test_time_left),
+        cmocka_unit_test(test_interrupt),
     };
     return cmocka_run_group_tests_name("tus_client", tests, make_dir, remove_dir);
 }

@@ -1,0 +1,216 @@
+/* receipts_destination: where the accepted files of a POST /files/receipts are now.
+ *
+ * The index says only what once happened. So a verified file is looked for at the project's current
+ * destination, unless it was verified there within the age that the sender allows. Only the
+ * project's own files cause a lookup. */
+#include <stdio.h>
+
+#include "files/ingest/receipts.h"
+#include "files/package/delivery.h"
+#include "files/package/delivery_reader.h"
+#include "files/package/package_internal.h"
+#include "files/package/recheck.h"
+#include "os/os.h"
+#include "store/sql.h"
+#include "json/field.h"
+
+constexpr unsigned WAITERS_MAX = 8; /* of the threads that also answer HEAD */
+constexpr uint64_t RESENDING_NS = 5 * NS_PER_S;
+
+struct checking {
+    struct receipts_question *q;
+    const char *data;
+    struct artifact_sink settings;
+    struct delivery_view view;
+    struct lookup lookup;
+    struct {
+        struct asked_file *file;
+        bool purged;
+        uint64_t size_bytes; /* its own, also in a merged package */
+    } sought[LOOKUP_FILES_MAX];
+};
+
+/* For senders that ask only about acceptance, the index is rarely needed. */
+static bool has_parked_files(const char *data, const char *project)
+{
+    struct sqlite3 *db;
+    struct err e = {};
+    int64_t version, parked = 0;
+    int r = delivery_reader_begin(data, &db, &version, &e);
+
+    if (r == 0 && db != nullptr) {
+        r = sql_numbers(db, "SELECT 1 FROM listing_totals WHERE project = ?1 AND state = 'parked'",
+                        SQL_ARGS(SQL_TEXT(slice_cstr(project))), &parked, &e);
+    }
+    sqlite3_close(db);
+    return r == 0 && parked != 0;
+}
+
+static bool has_local_copy(const char *data, const char *object_id, uint64_t size_bytes)
+{
+    char path[PACKAGE_PATH_BYTES];
+    struct os_stat st;
+
+    (void)snprintf(path, sizeof path, "%s/uploads/%s", data, object_id);
+    return os_stat(path, &st) == 0 && st.size == size_bytes;
+}
+
+/* Every remedy for lost or damaged bytes asks for "the original" ones. */
+static bool is_lost(const char *data, const struct delivery_view *view)
+{
+    return view->state == DELIVERY_PARKED &&
+           (strstr(view->way_out, "the original") != nullptr ||
+            !has_local_copy(data, view->object_id, view->size_bytes));
+}
+
+static bool is_at_current_destination(const struct checking *c)
+{
+    const struct artifact_sink *now = &c->settings;
+    char location[sizeof c->view.location];
+
+    (void)snprintf(location, sizeof location, "s3://%s at %s", now->s3.bucket, now->s3.endpoint);
+    return strcmp(c->view.sink, now->sink) == 0 &&
+           strcmp(c->view.location, now->s3.bucket[0] != '\0' ? location : now->directory) == 0;
+}
+
+/* Fills in what `seek` needs of a view. False if the record is not this project's. */
+static bool view_record(struct slice record, const char *project, struct delivery_view *view)
+{
+    struct slice delivery, files, payload;
+
+    *view = (struct delivery_view){.known = true, .state = DELIVERY_VERIFIED, .purged_at = 1};
+    if (!json_field_is(record, "project", project) ||
+        !json_member(record, SLICE("delivery"), &delivery) ||
+        !json_member(delivery, SLICE("files"), &files)) {
+        return false;
+    }
+    struct json_iter list = json_iter_array(files);
+    return json_next_element(&list, &payload) &&
+           json_member_text(delivery, SLICE("identifier"), view->identifier,
+                            sizeof view->identifier) &&
+           json_member_text(payload, SLICE("name"), view->file[0].name,
+                            sizeof view->file[0].name) &&
+           json_field_u64(payload, "size", &view->file[0].size);
+}
+
+/* The view is of a verified file. Its time has whole seconds, and may be from a faster clock. */
+static void seek(struct checking *c, struct asked_file *file)
+{
+    const struct delivery_view *view = &c->view;
+    const int64_t ago_ms = (int64_t)os_clock_real_ms() - view->verified_at * 1000;
+    bool is_recent = ago_ms >= 0 && (uint64_t)ago_ms <= c->q->max_age_ms;
+
+    if (c->settings.consumers_remove || (is_recent && is_at_current_destination(c))) {
+        file->destination = "present";
+        return;
+    }
+    struct lookup_file *wanted = &c->lookup.files[c->lookup.count];
+    *wanted =
+        (struct lookup_file){.identifier = arena_copy(&c->q->texts, slice_cstr(view->identifier)),
+                             .name = arena_copy(&c->q->texts, slice_cstr(view->file[0].name)),
+                             .size_bytes = view->file[0].size,
+                             .verified_ago_ms = ago_ms > 1000 ? (uint64_t)ago_ms - 1000 : 0,
+                             .result = LOOKUP_UNCHECKED};
+    if (wanted->identifier == nullptr || wanted->name == nullptr) {
+        c->q->answer.failed = true;
+        return;
+    }
+    c->sought[c->lookup.count].file = file;
+    c->sought[c->lookup.count].purged = view->purged_at != 0;
+    c->sought[c->lookup.count++].size_bytes = view->size_bytes;
+}
+
+static int check_file(struct checking *c, struct delivery_look *look, struct asked_file *file,
+                      struct err *e)
+{
+    const char *project = c->q->named.project;
+    struct delivery_view *view = &c->view;
+    bool is_own;
+
+    if (file->record.len > 0) {
+        is_own = view_record(file->record, project, view);
+    } else {
+        int r = delivery_look_at(look, slice_cstr(file->id), view, e);
+        if (r != 0) {
+            return r;
+        }
+        is_own = !view->known || strcmp(view->project, project) == 0;
+    }
+    if (!is_own || (view->known && is_lost(c->data, view))) {
+        file->state = ASKED_ABSENT;
+    } else if (c->q->checks_destination && view->known && view->state == DELIVERY_VERIFIED) {
+        seek(c, file);
+    } else if (c->q->checks_destination) {
+        file->destination = "pending";
+    }
+    return 0;
+}
+
+static void resend(struct checking *c, struct asked_file *file, uint64_t until_ns)
+{
+    struct err e = {};
+    int r = recheck_resend_waits(c->data, file->id) ? 0
+            : os_clock_mono_ns() < until_ns         ? recheck_request_resend(c->data, file->id, &e)
+                                                    : ERR_OVERLOADED;
+
+    file->destination = r == 0 ? "pending" : r == ERR_OVERLOADED ? "unchecked" : "unknown";
+    file->message = r == 0 ? "the file is missing there, and is sent again from the server's copy"
+                           : "the file is missing there, and the server cannot send it again yet";
+}
+
+static void look_up(struct checking *c)
+{
+    struct artifact *a = c->q->op.a;
+
+    (void)err_set(&c->lookup.why, ERR_NOT_READY, "other senders are being answered first");
+    if (atomic_fetch_add(&a->lookup_waiters, 1) < WAITERS_MAX) {
+        lookup_ask(c->data, a->uploads, &c->lookup);
+    }
+    atomic_fetch_sub(&a->lookup_waiters, 1);
+    const uint64_t until_ns = os_clock_mono_ns() + RESENDING_NS;
+    for (size_t i = 0; i < c->lookup.count; i++) {
+        const enum lookup_result result = c->lookup.files[i].result;
+        struct asked_file *file = c->sought[i].file;
+
+        if (result == LOOKUP_PRESENT) {
+            file->destination = "present";
+        } else if (result != LOOKUP_MISSING) {
+            file->destination = result == LOOKUP_UNCHECKED ? "unchecked" : "unknown";
+            file->message = c->lookup.why.text;
+        } else if (c->sought[i].purged ||
+                   !has_local_copy(c->data, file->id, c->sought[i].size_bytes)) {
+            file->state = ASKED_ABSENT;
+        } else {
+            resend(c, file, until_ns);
+        }
+    }
+}
+
+int receipts_check_deliveries(struct receipts_question *q, struct err *e)
+{
+    const char *data = q->op.a->options.data;
+    struct delivery_look *look = nullptr;
+
+    if (!q->checks_destination && !has_parked_files(data, q->named.project)) {
+        return 0;
+    }
+    struct checking *c = arena_calloc(&q->texts, 1, sizeof *c);
+    struct lookup_file *files = arena_calloc(&q->texts, LOOKUP_FILES_MAX, sizeof *files);
+    if (c == nullptr || files == nullptr) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    c->q = q;
+    c->data = data;
+    c->lookup = (struct lookup){.max_age_ms = q->max_age_ms, .files = files};
+    memcpy(c->lookup.project, q->named.project, sizeof c->lookup.project);
+    int r = artifact_sink_read(data, slice_cstr(q->named.project), &c->settings, e);
+    r = r != 0 ? r : delivery_look_open(data, &look, e);
+    for (struct asked_file *file = q->files; r == 0 && file < q->files + q->count; file++) {
+        r = file->state == ASKED_ACCEPTED ? check_file(c, look, file, e) : 0;
+    }
+    delivery_look_close(look);
+    if (r == 0 && c->lookup.count > 0) {
+        look_up(c);
+    }
+    return r;
+}

@@ -1,0 +1,232 @@
+"""`put --verified` prints a receipt only for a file that the project's current destination holds now."""
+import json
+import random
+import shutil
+import time
+from types import SimpleNamespace
+
+import pytest
+from fake_archive import Fault
+from file_delivery import NAMES, running
+from folder_sender import FolderSender
+from real_minio import S3Relay
+from waiting import wait_for
+from warc_packages import warc_files
+
+pytestmark = pytest.mark.no_engine
+
+FILES = {"a": b"first", "empty": b"", "sub/z": b"last"}
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("verified")) as shared:
+        yield shared
+
+
+def in_directory(world, workdir, *options, files=FILES):
+    place = world.directory_project(*options)
+    return FolderSender(world, place.name, workdir, files), place
+
+
+def wait_purged(world, ids):
+    for id in ids.values():
+        world.wait_purged(SimpleNamespace(id=id))
+
+
+def contents(place):
+    return sorted(file.read_bytes() for file in place.glob("*/*") if file.suffix != ".jsonl")
+
+
+@pytest.mark.parametrize("has_records", [True, False])
+@pytest.mark.parametrize("has_copies", [True, False])
+def test_a_new_destination_gets_the_folder(world, workdir, has_copies, has_records):
+    sender, old = in_directory(world, workdir, *[] if has_copies else ["--retention=1s"])
+    first = sender.send("--verified")
+    if not has_copies:
+        wait_purged(world, first)
+    if not has_records:
+        sender.forget()
+    new = world.new_directory()
+    world.cli("project", "set", old.name, "--directory", new)
+    assert sender.send() == first and contents(new) == []
+    second = sender.send("--verified")
+    assert contents(new) == contents(old) == sorted(FILES.values())
+    assert len({*first.values(), *second.values()}) == (3 if has_copies else 6)
+    assert sender.send("--verified") == second and "missing" not in sender.message and sender.left() == []
+
+
+def test_a_destination_that_was_copied_gets_nothing(world, workdir):
+    sender, old = in_directory(world, workdir, "--retention=1s")
+    wait_purged(world, first := sender.send("--verified"))
+    world.cli("project", "set", old.name, "--directory", old.rename(old.with_suffix(".moved")))
+    assert sender.send("--verified") == first
+
+
+@pytest.mark.parametrize("options, returns", [([], True), (["--consumers-remove"], False)])
+def test_only_consumers_excuse_a_missing_file(world, workdir, options, returns):
+    sender, place = in_directory(world, workdir, *options)
+    ids = sender.send("--verified")
+    (place / ids["a"] / "a").unlink()
+    assert sender.send("--verified") == ids and (place / ids["a"] / "a").exists() == returns
+    assert ("1 of the files that were sent before had gone missing" in sender.message) == returns
+
+
+def test_another_file_under_the_name_is_not_taken_for_it(world, workdir):
+    sender, place = in_directory(world, workdir)
+    ids = sender.send("--verified")
+    (other := place / ids["a"] / "a").write_bytes(b"cut")
+    assert sender.send("--verified", code=1) == {**ids, "a": "failed"} and other.read_bytes() == b"cut"
+    other.unlink()
+    world.cli("park", "retry", ids["a"])
+    wait_for(other.exists)
+    assert sender.send("--verified") == ids
+
+
+def test_an_absent_directory_is_not_an_empty_one(world, workdir):
+    sender, place = in_directory(world, workdir, "--retention=1s")
+    wait_purged(world, ids := sender.send("--verified"))
+    away = place.rename(place.with_suffix(".away"))
+    assert sender.send("--verified", code=1) == dict.fromkeys(ids, "failed")
+    assert sender.message.count("cannot check the destination") == 1 and str(place) not in sender.message
+    away.rename(place)
+    assert sender.send("--verified") == ids
+
+
+def test_resume_looks_for_a_named_file_too(world, workdir):
+    sender, place = in_directory(world, workdir)
+    world.cli("sinks", "pause")
+    with sender.start("put", place.name, *sender.server_options, "--verified", sender.folder / "a") as process:
+        assert b"; waiting" in process.stderr.readline()
+        process.terminate()
+    world.cli("sinks", "resume")
+    (id,) = sender.partial()
+    world.wait_state(SimpleNamespace(id=id), "verified")
+    shutil.rmtree(place / id)
+    result = sender.run("resume")
+    assert (result.returncode, json.loads(result.stdout)["object_id"], contents(place)) == (0, id, [b"first"])
+
+
+@pytest.mark.parametrize("options", [[], ["--verified"]])
+@pytest.mark.parametrize("damage", [b"", b"FIRST", None])
+def test_a_file_that_the_server_has_lost_is_sent_again(world, workdir, damage, options):
+    sender, place = in_directory(world, workdir, files={"a": b"first"})
+    world.cli("sinks", "pause")
+    lost = sender.send()["a"]
+    copy = world.data / "uploads" / lost
+    copy.unlink() if damage is None else copy.write_bytes(damage)
+    world.cli("sinks", "resume")
+    world.wait_state(SimpleNamespace(id=lost), "parked")
+    try:
+        assert sender.send(*options)["a"] != lost
+        sender.send("--verified")
+        assert contents(place) == [b"first"]
+    finally:
+        world.cli("park", "give-up", lost)
+
+
+@pytest.mark.parametrize("has_copies", [True, False])
+def test_a_merged_file_is_looked_for_by_its_package(world, workdir, has_copies):
+    files = {f"{n}.warc.zst": warc[0] for n, warc in enumerate(warc_files(random.Random(1), workdir, 3))}
+    sender, place = in_directory(world, workdir, "--packager=mergewarc", "--package-target=1MB", "--package-trigger=1MB",
+                                 "--package-max-wait=2s", *[] if has_copies else ["--retention=1s"], files=files)
+    ids = sender.send("--verified")
+    assert sender.send("--verified") == ids and "missing" not in sender.message
+    if not has_copies:
+        wait_purged(world, ids)
+    for package in place.iterdir():
+        shutil.rmtree(package)
+    assert (sender.send("--verified") == ids) == has_copies
+    assert all(content in b"".join(contents(place)) for content in files.values())
+
+
+def test_an_archived_record_is_looked_for(world, workdir):
+    sender, place = in_directory(world, workdir, "--retention=1s", "--metadata-retention=1s", "--release-grace=1s")
+    ids = sender.send("--verified")
+    world.cli("release", ",".join(ids.values()))
+    wait_for(lambda: all(world.server.get(f"/api/v1/receipts/{id}").status == 410 for id in ids.values()))
+    shutil.rmtree(place / ids["a"])
+    again = sender.send("--verified")
+    assert [name for name in ids if again[name] != ids[name]] == ["a"] and (place / again["a"] / "a").exists()
+
+
+def test_the_archive_lists_an_item_once(world, workdir):
+    project = world.archive_project(identifier=f"item-{next(NAMES)}", remote_name="{{OBJECT_ID}}-{{FILENAME}}")
+    sender = FolderSender(world, project.name, workdir, {name: name.encode() for name in "abcde"})
+    ids = sender.send("--verified")
+    looks = len(world.archive.of_kind("METADATA"))
+    assert sender.send("--verified") == ids and len(world.archive.of_kind("METADATA")) == looks + 1
+    world.archive.faults.append(Fault("METADATA", status=503))
+    assert sender.send("--verified", code=1) == dict.fromkeys(ids, "failed") and "returned 503" in sender.message
+    item = world.archive.items[project.settings["identifier"]]
+    del item.files[f"{ids['c']}-c"]
+    assert sender.send("--verified") == ids and f"{ids['c']}-c" in item.files
+
+
+def test_without_a_delivery_process_nothing_is_confirmed(make_server, workdir):
+    server = make_server()
+    (place := workdir / "place").mkdir()
+    server.cli("project", "create", "p", "--directory", place, check=0)
+    sender = FolderSender(server, "p", workdir, FILES)
+    ids = sender.send("--verified")
+    server.stop()
+    make_server("--no-deliver")
+    assert sender.send("--verified", "--retry=0", code=1) == dict.fromkeys(ids, "failed")
+    assert "the delivery process has not answered" in sender.message and list(server.data.glob("lookups/*")) == []
+
+
+@pytest.fixture
+def bucket(make_server, minio, workdir):
+    with S3Relay(minio) as relay:
+        server = make_server("--min-free-bytes=1", f"--delivery-s3-port={relay.port}")
+        store, keys = minio.bucket(), workdir / "keys"
+        keys.write_text(f"{minio.access_key}\n{minio.secret_key}\n")
+        for name in "p", "other":
+            server.cli("project", "create", name, "--endpoint", relay.url, "--region", minio.region, "--bucket", store.name,
+                       "--credentials-file", keys, check=0)
+        sender = FolderSender(SimpleNamespace(server=server, data=server.data), "p", workdir,
+                              {f"größe {n}": b"x" * n for n in range(20)})
+        ids, requests = sender.send("--verified"), []
+
+        def intercept(answer=lambda request: None):
+            requests.clear()
+            relay.intercept = lambda request: requests.append(request.command) or answer(request) or request.forward()
+
+        intercept()
+        yield SimpleNamespace(store=store, sender=sender, ids=ids, requests=requests, intercept=intercept)
+
+
+def listing_is(status, body):
+    return lambda request: "list-type=2" in request.path and (status, {}, body)
+
+
+def test_a_bucket_is_listed(bucket):
+    sender, ids = bucket.sender, bucket.ids
+    assert sender.send("--verified") == ids and bucket.requests == ["GET"]
+    bucket.store.delete(key := f"{ids['größe 7']}/größe_7")
+    assert sender.send("--verified") == ids and bucket.store.get(key) == b"x" * 7 and bucket.requests.count("PUT") == 1
+
+    page = b"<ListBucketResult><IsTruncated>%s</IsTruncated>%s</ListBucketResult>"
+    unordered = b"".join(b"<Contents><Key>%s</Key><Size>1</Size></Contents>" % key for key in (b"z", b"y"))
+    for answer in (listing_is(403, b"<Error><Code>AccessDenied</Code></Error>"), listing_is(200, page % (b"false", unordered)),
+                   listing_is(200, page % (b"true", b""))):
+        bucket.intercept(answer)
+        assert sender.send("--verified") == ids and bucket.requests == ["GET"] + ["HEAD"] * 20
+
+    for answer in (lambda request: (403, {}, b""), listing_is(404, b"<Error><Code>NoSuchBucket</Code></Error>"),
+                   listing_is(200, b"<html>")):
+        bucket.intercept(answer)
+        assert sender.send("--verified", code=1) == dict.fromkeys(ids, "failed") and "PUT" not in bucket.requests
+
+
+def test_senders_cause_a_bounded_number_of_lookups(bucket):
+    sender, ids = bucket.sender, list(bucket.ids.values())
+    other = sender.ask(project="other", object_ids=ids, destination_max_age_ms=0)
+    assert other.json == {"files": [{"state": "absent"}] * 20} and bucket.requests == []
+
+    bucket.intercept(listing_is(403, b""))
+    began = time.monotonic()
+    answer = wait_for(lambda: (files := sender.ask(object_ids=ids * 50, destination_max_age_ms=0).json["files"])
+                      and all(file["destination"] == "unchecked" for file in files[100:]) and files)
+    assert {file["state"] for file in answer} == {"accepted"}
+    assert len(bucket.requests) <= 1001 + 5 * (time.monotonic() - began)
