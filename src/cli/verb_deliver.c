@@ -150,7 +150,8 @@ static const struct arg_option options[] = {
     OPTION_U64("parent-fd", &parent_fd, "N", 3, 1023,
                "exit when this inherited descriptor is closed (set by serve)"),
     OPTION_U64("concurrency", &concurrency, "N", 0, DELIVER_CONCURRENCY_MAX,
-               "concurrent file deliveries; 0: build packages without delivering them"),
+               "concurrent file deliveries, more for small files; 0: build packages without "
+               "delivering them"),
     OPTION_U64("try-ms", &given.try_ms, "N", 1, DELIVER_TRY_MS * 365, "time limit for one attempt"),
     OPTION_U64("stuck-ms", &given.stuck_ms, "N", 1, DELIVER_TRY_MS * 365,
                "idle time after which an attempt stops blocking other deliveries"),

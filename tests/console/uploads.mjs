@@ -82,3 +82,27 @@ test('a new destination first says how many files stay behind', async () => {
   await click('Save destination');
   await see(`${work}/new`);
 });
+
+test('the tab follows a destination that is set elsewhere, and a stale form does not replace it', async () => {
+  for (const folder of ['theirs', 'mine']) fs.mkdirSync(`${work}/${folder}`);
+  await server.cli('project', 'create', 'later');
+  await open('projects/later/files');
+  await click('Set destination');
+  await page.getByLabel('Existing directory').fill(`${work}/mine`);
+  await server.cli('project', 'set', 'later', '--directory', `${work}/theirs`, '--retention', '7d',
+    '--no-require-checksum');
+  const stored = async () => JSON.parse(await server.cli('project', 'show', 'later', '--json')).artifacts;
+  await click('Save destination');
+  await see(/^Not saved: .*theirs; .*kept for 7d; key required; checksum optional/);
+  await audit('destination-stale');
+  assert.equal((await stored()).directory, `${work}/theirs`);
+
+  await click('Save destination');
+  await see(`${work}/mine`);
+  const { directory, retention, require_checksum: checksum } = await stored();
+  assert.deepEqual([directory, retention, checksum], [`${work}/mine`, null, true]);
+  await see('Refused uploads');
+  await server.cli('project', 'set', 'later', '--retention', '9d');
+  await see('Kept for 9d after verification');
+  await audit('destination-live');
+});

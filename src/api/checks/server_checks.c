@@ -8,6 +8,7 @@
 #include "auth/oauth.h"
 #include "base/metrics.h"
 #include "cluster/node.h"
+#include "events/ingest/answer.h"
 #include "history/journal/seal/seal.h"
 #include "history/proofs/head_key.h"
 #include "os/file.h"
@@ -265,12 +266,17 @@ static bool is_frequent(uint64_t refused, uint64_t all)
 static void check_capture(const struct manage *m)
 {
     struct activity_refusals recent = activity_recent_refusals(m);
+    int code = capture_latest_refusal();
+    char cause[80] = "had a missing, unknown or revoked key";
 
+    if (code != 0 && code != ERR_UNAUTHORIZED) {
+        (void)snprintf(cause, sizeof cause, "got the error %s", err_name(code));
+    }
     REPORT(recent.queue_full > 0, queue_full, "", "requests in the last 5 minutes: %llu",
            (unsigned long long)recent.queue_full);
     REPORT(is_frequent(recent.requests, recent.all_requests), capture_refused, "",
-           "%llu of %llu in the last 5 minutes", (unsigned long long)recent.requests,
-           (unsigned long long)recent.all_requests);
+           "%llu of %llu in the last 5 minutes; the latest %s", (unsigned long long)recent.requests,
+           (unsigned long long)recent.all_requests, cause);
     REPORT(is_frequent(recent.events, recent.all_events), events_invalid, "",
            "%llu of %llu in the last 5 minutes", (unsigned long long)recent.events,
            (unsigned long long)recent.all_events);

@@ -35,6 +35,10 @@ struct check {
     " AND " PROJECT_IS_LIVE("p.id")
 /* A pipeline's error can quote its receiver, so only its ID and its name are given. */
 #define PIPELINE_TITLE "t.kind || ' ' || t.name || iif(t.label = '', '', ' \"' || t.label || '\"')"
+/* Of a webhook's errors, only the one that names a status is all the server's own text. */
+#define WEBHOOK_CAUSE                                                                \
+    "CASE WHEN error GLOB 'the receiver responded with status *' THEN '; ' || error" \
+    " WHEN kind = 'webhook' AND attempts > 0 THEN '; no response from the receiver' ELSE '' END"
 #define PIPELINES(condition, note)                                                           \
     "SELECT p.name, min(" PIPELINE_TITLE " || " note ") || iif(count(*) > 1,"                \
     " printf(', and %d more', count(*) - 1), '')" OF_PROJECTS("pipelines") " AND " condition \
@@ -104,7 +108,7 @@ static const struct check checks[] = {
       false},
      QUEUE,
      SCOPES_PIPELINE_STATUS,
-     PIPELINES("paused = '' AND error <> ''", "printf(' (failed attempts: %d)', attempts)")},
+     PIPELINES("paused = '' AND error <> ''", "printf(' (failed attempts: %d%s)', attempts, " WEBHOOK_CAUSE ")")},
     {{"pipeline_halted", "A webhook or export has paused itself",
       "`tallyman pipeline show PROJECT ID` has the cause. If it is `grant_revoked`, run `tallyman "
       "pipeline delete PROJECT ID` unless you still trust the destination: resuming sends it "

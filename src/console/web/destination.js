@@ -1,5 +1,5 @@
 // Where a project's files are delivered, and the form that sets it.
-import { api, can, projectPath } from './api.js';
+import { api, can, listProjects, projectPath } from './api.js';
 import {
   button,
   card,
@@ -16,6 +16,7 @@ import {
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { bytes, count } from './format.js';
+import { live, refreshAll } from './live.js';
 import { bucketFields } from './pipeline_forms.js';
 import { uploadCard } from './upload_examples.js';
 
@@ -36,7 +37,26 @@ const LOCATION = {
   path_style: null,
 };
 
-const PLACE = ['sink', 'directory', 'endpoint', 'bucket'];
+const REFRESH_MS = 5000;
+
+/** @param {string} id @param {AbortSignal} signal @returns {Promise<Json>} Null if it has none. */
+async function loadSettings(id, signal) {
+  const project = (await listProjects(signal)).find((each) => each.id === id);
+  if (!project) throw new Error('This project no longer exists.');
+  return project.artifacts;
+}
+
+/** @param {Json} settings */
+const describeSettings = (settings) =>
+  [
+    settings.directory || settings.bucket || SINKS[settings.sink],
+    settings.identifier && `folder or item ${settings.identifier}`,
+    `local copies kept ${settings.retention ? `for ${settings.retention}` : 'forever'}`,
+    `key ${settings.require_key ? 'required' : 'optional'}`,
+    `checksum ${settings.require_checksum ? 'required' : 'optional'}`,
+  ]
+    .filter(Boolean)
+    .join('; ');
 
 /** @param {Json} effect */
 const describeMove = ({ files_following: following, files_staying: staying }) =>
@@ -62,18 +82,26 @@ function sinkFields(sink, current) {
   ];
 }
 
-/** @param {Json} project @param {(project: Json) => void} saved */
-function editDestination({ id, artifacts }, saved) {
-  const current = artifacts ?? { require_key: true, require_checksum: true };
+/** @param {string} id @param {AbortSignal} signal */
+async function editDestination(id, signal) {
+  let known = await loadSettings(id, signal);
+  const current = known ?? { require_key: true, require_checksum: true };
   const specific = div('stack', sinkFields(current.sink ?? 'directory', current));
   const sink = select(Object.entries(SINKS), current.sink, (value) =>
     replace(specific, sinkFields(value, current)),
   );
-  /** @type {string | undefined} */
-  let confirmedRetention = current.retention;
-  let confirmedPlace = '';
+  let confirmedMove = '';
+  let confirmedRetention = '';
   /** @param {FormData} data */
   async function action(data) {
+    const stored = await loadSettings(id, signal);
+    if (JSON.stringify(stored) !== JSON.stringify(known)) {
+      known = stored;
+      confirmedMove = confirmedRetention = '';
+      throw new Error(
+        `Not saved: the destination was changed elsewhere, and is now ${describeSettings(stored)}. Save again to replace that with this form.`,
+      );
+    }
     /** @type {Json} */
     const wanted = {
       ...LOCATION,
@@ -86,20 +114,19 @@ function editDestination({ id, artifacts }, saved) {
       require_checksum: data.has('require_checksum'),
     };
     // Some settings need more rights than others, so only changes are sent.
+    const before = stored ?? current;
     const changes = Object.fromEntries(
-      Object.entries(wanted).filter(([name, value]) => (value || null) !== (current[name] || null)),
+      Object.entries(wanted).filter(([name, value]) => (value || null) !== (before[name] || null)),
     );
     /** @param {Json} [extra] */
     const update = (extra) =>
       api(projectPath(id), { method: 'PATCH', body: { artifacts: changes, ...extra } });
-    const place = JSON.stringify(PLACE.map((name) => changes[name]));
-    if (artifacts && PLACE.some((name) => name in changes) && place !== confirmedPlace) {
-      const { destination_effect: effect } = await update({ dry_run: true });
-      confirmedPlace = place;
-      if (effect?.files_staying) throw new Error(describeMove(effect));
+    const { destination_effect: move, retention_effect: effect } = await update({ dry_run: true });
+    if (move?.files_staying && JSON.stringify(changes) !== confirmedMove) {
+      confirmedMove = JSON.stringify(changes);
+      throw new Error(describeMove(move));
     }
     if (changes.retention && changes.retention !== confirmedRetention) {
-      const { retention_effect: effect } = await update({ dry_run: true });
       confirmedRetention = changes.retention;
       if (effect && (effect.files_now || !effect.complete)) {
         throw new Error(
@@ -110,7 +137,7 @@ function editDestination({ id, artifacts }, saved) {
     }
     const project = await update();
     toast(project.warning ?? 'Destination saved.', Boolean(project.warning));
-    saved(project);
+    refreshAll();
   }
   ask(
     { title: 'File destination', confirm: 'Save destination', action },
@@ -137,7 +164,7 @@ function editDestination({ id, artifacts }, saved) {
       'require_checksum',
       current.require_checksum,
     ),
-    artifacts &&
+    known &&
       h(
         'p',
         { class: 'muted' },
@@ -146,41 +173,54 @@ function editDestination({ id, artifacts }, saved) {
   );
 }
 
-/** @param {Json} project */
-export function destinationCard(project) {
-  const region = div('stack');
-  /** @param {Json} current */
-  function show(current) {
-    const { artifacts } = current;
-    const edit =
-      can('project:manage') &&
-      button(artifacts ? 'Change destination' : 'Set destination', () =>
-        editDestination(current, show),
-      );
-    replace(
-      region,
-      card(
-        { title: 'Destination', actions: edit },
-        artifacts
-          ? div(
-              'padded',
-              facts({
-                'Delivered to': SINKS[artifacts.sink],
-                Directory: artifacts.directory && code(artifacts.directory),
-                Bucket: artifacts.bucket && code(`${artifacts.bucket} at ${artifacts.endpoint}`),
-                'Folder or item': artifacts.identifier && code(artifacts.identifier),
-                'Local copies': artifacts.retention
-                  ? `Kept for ${artifacts.retention} after verification`
-                  : 'Kept',
-                Uploads: artifacts.require_key ? 'Need a key' : 'Need no key',
-                Checksum: artifacts.require_checksum ? 'Required' : 'Optional',
-              }),
-            )
-          : empty('No destination', 'Set one to accept files for this project.'),
-      ),
-      artifacts && uploadCard(current),
-    );
+/** @param {Json} settings */
+const settingFacts = (settings) =>
+  facts({
+    'Delivered to': SINKS[settings.sink],
+    Directory: settings.directory && code(settings.directory),
+    Bucket: settings.bucket && code(`${settings.bucket} at ${settings.endpoint}`),
+    'Folder or item': settings.identifier && code(settings.identifier),
+    'Local copies': settings.retention
+      ? `Kept for ${settings.retention} after verification`
+      : 'Kept',
+    Uploads: settings.require_key ? 'Need a key' : 'Need no key',
+    Checksum: settings.require_checksum ? 'Required' : 'Optional',
+  });
+
+/**
+ * @param {AbortSignal} signal @param {string} id
+ * @param {() => Element} [first] Makes what stands above the card once there is a destination.
+ */
+export function destinationCard(signal, id, first) {
+  const above = div('');
+  const examples = div('');
+  let shown = '';
+  /** The examples hold a form field, so they are replaced only when they change. @param {Json} artifacts */
+  function showAround(artifacts) {
+    if (artifacts && first && !above.hasChildNodes()) above.append(first());
+    const needs = artifacts ? `${artifacts.require_key} ${artifacts.require_checksum}` : '';
+    if (needs !== shown) replace(examples, artifacts && uploadCard({ id, artifacts }));
+    shown = needs;
+    above.hidden = !above.hasChildNodes();
+    examples.hidden = !artifacts;
   }
-  show(project);
-  return region;
+  const settings = live(
+    signal,
+    async (current) => {
+      const artifacts = await loadSettings(id, current);
+      const label = artifacts ? 'Change destination' : 'Set destination';
+      showAround(artifacts);
+      return card(
+        {
+          title: 'Destination',
+          actions: can('project:manage') && button(label, () => editDestination(id, signal)),
+        },
+        artifacts
+          ? div('padded', settingFacts(artifacts))
+          : empty('No destination', 'Set one to accept files for this project.'),
+      );
+    },
+    REFRESH_MS,
+  );
+  return div('stack', above, settings, examples);
 }

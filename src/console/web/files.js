@@ -332,7 +332,7 @@ export function filesTab(signal, project) {
     project: project.id,
     name: params.get('name') ?? '',
   };
-  if (!can('deliveries:read')) return destinationCard(project);
+  if (!can('deliveries:read')) return destinationCard(signal, project.id);
   const list = deliveries(signal, filter);
   /** @param {Partial<Filter>} [change] */
   function choose(change) {
@@ -342,8 +342,7 @@ export function filesTab(signal, project) {
   }
   const states = stateChoice(filter.state, (state) => choose({ state }));
   return [
-    project.artifacts && waitingFiles(signal, project.id),
-    destinationCard(project),
+    destinationCard(signal, project.id, () => waitingFiles(signal, project.id)),
     card({ title: 'Deliveries', actions: [states, searchForm(filter, choose)] }, list),
   ];
 }

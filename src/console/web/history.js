@@ -245,9 +245,12 @@ function eventList(signal) {
     if (isChanged) apply(Object.fromEntries(new FormData(filters)));
     return params();
   }
+  /** The days come first, because a long name is cut. */
   function inWords() {
-    const chosen = typed();
-    return FILTERS.flatMap(([name]) => (chosen[name] ? `${name} ${chosen[name]}` : []));
+    const { from, to, ...chosen } = typed();
+    const days = from && to ? `${from} to ${to}` : (from && `from ${from}`) || (to && `to ${to}`);
+    const others = FILTERS.flatMap(([name]) => (chosen[name] ? `${name} ${chosen[name]}` : []));
+    return days ? [days, ...others] : others;
   }
   const csv = csvButton('history', () => exportRows(queryOf(typed()), signal), {
     filters: inWords,

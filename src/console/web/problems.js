@@ -15,6 +15,7 @@ const PAGES = new Map([
   ['files_parked', ['Review files', 'files/parked']],
   ['files_failing', ['View failures', 'files/retry_wait']],
   ['files_late', ['View', 'files/sent']],
+  ['capture_refused', ['Check the setup', 'projects/*/setup']],
   ['events_invalid', ['View projects', 'projects']],
   ['mutation_rejected', ['View projects', 'projects']],
 ]);
@@ -35,8 +36,10 @@ function actionFor({ code, subject }, here) {
   if (code === 'deliveries_paused')
     return can('instance:admin') && button('Resume', resumeDeliveries);
   const [label, pattern] = PAGES.get(code) ?? [];
-  const route = pattern?.replace('*', subject);
-  return route && route !== here && link(label, route, 'button');
+  if (!pattern) return false;
+  const namesNoProject = pattern.includes('*') && !subject;
+  const route = namesNoProject ? 'projects' : pattern.replace('*', subject);
+  return route !== here && link(namesNoProject ? 'View projects' : label, route, 'button');
 }
 
 /** @param {Json} problem */

@@ -13,6 +13,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "events/ingest/answer.h"
 #include "events/ingest/internal.h"
 #include "os/os.h"
 #include "json/write.h"
@@ -65,11 +66,19 @@ static const char *wait_of(int code)
     }
 }
 
+static atomic_int latest_refusal;
+
+int capture_latest_refusal(void)
+{
+    return atomic_load(&latest_refusal);
+}
+
 void capture_refuse(struct http_request *req, enum capture_dialect dialect, int code,
                     const char *text, struct slice extra)
 {
     const char *wait = wait_of(code);
     metric_add(requests_of(dialect), 1);
+    atomic_store(&latest_refusal, code);
     metric_add(METRIC_CAPTURE_REFUSED, 1);
     if (wait != NULL) {
         http_add_header(req, "Retry-After", slice_cstr(wait));

@@ -191,7 +191,7 @@ static void append_done(void *ctx, struct http_request *req)
                                   ? control_project(op->a->control, slice_cstr(op->info.project))
                                   : NULL;
     if (p != NULL) {
-        refused_uploads_add(p->id, op->out.text);
+        refused_uploads_add(p->id, req, op->out.text);
     }
     answer_tus(req, &op->out, 204);
 }

@@ -181,7 +181,7 @@ void artifact_count_refusal(const struct artifact *a, struct http_request *req,
     const struct project *p =
         a->control != NULL ? control_project(a->control, slice_cstr(m.project)) : NULL;
     if (p != NULL) {
-        refused_uploads_add(p->id, reason);
+        refused_uploads_add(p->id, req, reason);
     }
 }
 
@@ -373,7 +373,7 @@ static void create_done(void *ctx, struct http_request *req)
         buf_free(&b);
     }
     if (op->project != PROJECT_NONE && outcome_is_refusal(&op->out)) {
-        refused_uploads_add(op->project, op->out.text);
+        refused_uploads_add(op->project, req, op->out.text);
     }
     answer_tus(req, &op->out, 201);
 }

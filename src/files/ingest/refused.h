@@ -5,6 +5,8 @@
 
 #include <stdint.h>
 
+struct http_request;
+
 struct refused_uploads {
     int64_t project;
     uint64_t count;
@@ -12,7 +14,8 @@ struct refused_uploads {
     char reason[200];   /* of the latest */
 };
 
-void refused_uploads_add(int64_t project, const char *reason);
+/* A client's retries of the same request count once. */
+void refused_uploads_add(int64_t project, const struct http_request *req, const char *reason);
 /* Its count is 0 if there were none. */
 struct refused_uploads refused_uploads_of(int64_t project);
 

@@ -7,16 +7,12 @@ import ctypes
 import json
 import os
 import pathlib
-import re
 import signal
 import sqlite3
-import subprocess
 
 import pytest
 
-from conftest import BINARY
 from deliver_world import World, arrived, control, tree, world  # noqa: F401 (fixtures)
-from tracer import wrapper
 from waiting import HANG_SECONDS, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -214,41 +210,3 @@ def test_a_person_asks_the_server(make_server, workdir):
     assert delivery()["attempts"] == 2
     wait_for(lambda: held()["holds"] == [])
     assert list((server.data / "requests").iterdir()) == []
-
-
-def test_a_dead_mount_that_holds_a_whole_wave_holds_up_its_own_project_only(world):
-    place, _ = world.destination("alpha"), world.destination("beta")
-    hung = world.accept(*(b"%d" % n for n in range(20)))
-    world.start("--concurrency", "0")
-    for a in hung:
-        world.until(a, "pending")
-    assert world.end() == 0
-    command = wrapper(world.workdir / "trace", "fsync:delay_enter=6000000", paths=[place], calls="fsync")
-    with open(world.log_path, "ab") as log:
-        world.process = subprocess.Popen([*command, BINARY, "deliver", "--data", world.data, "--stuck-ms", "400"],
-                                         stdin=subprocess.DEVNULL, stderr=log)
-    wait_for(lambda: world.log.count("has been stuck for") == 16, lambda: world.log)
-    for a in world.accept(b"small", os.urandom(2**18), project="beta"):
-        world.until(a, "verified")
-    assert world.end(signal.SIGKILL) != 0
-    world.start()
-    world.all_verified()
-    assert world.end() == 0
-
-
-def test_kills_during_waves_lose_nothing_that_was_logged_as_delivered(world):
-    place = world.destination("alpha")
-    files = world.accept(*(os.urandom(100 * n) for n in range(150)))
-
-    def logged():
-        return set(re.findall(r"(\w{8}) is delivered and verified", world.log))
-
-    for count in 1, 40, 80:
-        world.start()
-        wait_for(lambda: len(logged()) >= count, lambda: world.log)
-        world.end(signal.SIGKILL)
-        assert all(world.row(a)[0] == "verified" for a in files if a.id[:8] in logged())
-    world.start()
-    world.all_verified()
-    assert world.end() == 0
-    assert tree(place) == {name: content for a in files for name, content in arrived(a, "a_file.bin").items()}

@@ -57,6 +57,7 @@ def test_failing_webhooks_and_files_are_listed_everywhere(make_server, workdir):
         assert set(problems(server)) == {failing, files, ("no_destination", "")}
         assert problems(server)[failing]["detail"].startswith(f'webhook {min(hooks)} "CRM" (failed')
         assert "secret" not in problems(server)[failing]["detail"] and "pipeline_failing" in server.log
+        assert "no response from the receiver" in problems(server)[failing]["detail"]
         assert "space" not in problems(server)[files]["remedy"]
 
         shown = on_a_terminal(server)
@@ -125,7 +126,8 @@ def test_only_frequent_refusals_are_listed(server):
     assert send(token, good) == 503 and set(listed()) == {"project_storage_full", "size_limit_near"}
     server.cli("limit", "set", "shop", "--stored-size", "0", check=0)
     assert send("wrong", good) == 401 and send(token, good, bad) == 200
-    assert listed() == {"capture_refused": "10 of 13 in the last 5 minutes",
+    assert listed() == {"capture_refused": "10 of 13 in the last 5 minutes; the latest had a missing, unknown or "
+                                           "revoked key",
                         "events_invalid": "10 of 12 in the last 5 minutes"}
     assert [send(token, *[good] * 400) for _ in range(3)] == [200] * 3
     assert set(listed()) == {"capture_refused"}

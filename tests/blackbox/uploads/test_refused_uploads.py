@@ -32,7 +32,7 @@ def test_refused_uploads_are_counted_with_the_latest_reason(make_server, workdir
     for count, (headers, reason) in enumerate([({}, "need a valid service key"),
                                                ({"Authorization": "Bearer wrong"}, "need a valid service key"),
                                                (with_key, "checksum"), ({"Upload-Length": "9999999"}, "1048576")], 1):
-        assert create(**headers).status >= 400
+        assert all(create(**headers).status >= 400 for _ in range(5)), "retries count once"
         assert files()["refused"] == count and reason in files()["last_refusal"]
     assert on_disk() == before and files("other")["refused"] == 0
     checksum = base64.b64encode(b"blake3:" + b"0" * 64).decode()
