@@ -31,7 +31,6 @@
 #include "base/log.h"
 #include "files/package/delivery.h"
 #include "files/package/delivery_listing.h"
-#include "files/package/name_match.h"
 #include "store/schema.h"
 
 static const char version_1[] =
@@ -169,8 +168,14 @@ static const char version_3[] =
     "ALTER TABLE deliveries ADD COLUMN maybe_files INTEGER NOT NULL DEFAULT 0;"
     "ALTER TABLE deliveries ADD COLUMN maybe_at INTEGER NOT NULL DEFAULT 0;";
 
-/* Version 4 consists of all scripts after the third. */
-static const char *const scripts[] = {version_1, version_2, version_3, SCHEMA_LISTING};
+/* For name_match.h. */
+static const char version_5[] =
+    "CREATE INDEX IF NOT EXISTS artifacts_name ON artifacts(project, filename, accepted_at);";
+
+static const char *const scripts[] = {version_1, version_2, version_3, SCHEMA_LISTING, version_5};
+/* How many of them make each version. SCHEMA_LISTING is three. */
+static const int64_t scripts_of[DELIVERY_SCHEMA + 1] = {0, 1, 2, 3, 6, 7};
+static_assert(sizeof scripts / sizeof *scripts == 7);
 
 int delivery_schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
 {
@@ -180,18 +185,11 @@ int delivery_schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
 
 int delivery_schema_forward(struct sqlite3 *db, int64_t version, struct err *e)
 {
-    struct err why;
-    int r = delivery_schema_migrate(db, version, DELIVERY_SCHEMA, e);
-
-    if (r == 0 && name_match_create_index(db, &why) != 0) { /* deliveries do not need it */
-        log_line(LOG_WARN, "deliver", "cannot index the names of files: %s", why.text);
-    }
-    return r;
+    return delivery_schema_migrate(db, version, DELIVERY_SCHEMA, e);
 }
 
 int delivery_schema_migrate(struct sqlite3 *db, int64_t version, int target, struct err *e)
 {
-    int64_t end = target == DELIVERY_SCHEMA ? (int64_t)(sizeof scripts / sizeof *scripts) : target;
     struct err ignored;
 
     ensure(version >= 0);
@@ -199,7 +197,9 @@ int delivery_schema_migrate(struct sqlite3 *db, int64_t version, int target, str
     if (version == target) {
         return 0;
     }
-    int r = schema_apply(db, scripts + version, end - version, DELIVERY_APPLICATION_ID, target, e);
+    int r =
+        schema_apply(db, scripts + scripts_of[version], scripts_of[target] - scripts_of[version],
+                     DELIVERY_APPLICATION_ID, target, e);
     if (r < 0 && sqlite3_get_autocommit(db) == 0 && db_exec(db, "ROLLBACK", &ignored) < 0) {
         log_line(LOG_WARN, "deliver", "roll back table creation: %s", ignored.text);
     }

@@ -5,7 +5,7 @@
 #include "base/err.h"
 #include "store/db.h"
 
-#define DELIVERY_SCHEMA         4
+#define DELIVERY_SCHEMA         5
 #define DELIVERY_OLDEST_SCHEMA  3          /* that a release has written */
 #define DELIVERY_APPLICATION_ID 1413760069 /* "TDLE" */
 /* A build of at most so many bytes need not wait for the end of a longer one. Part of an index. */

@@ -6,6 +6,7 @@
 #include "files/package/manifest_metadata.h"
 #include "store/sql.h"
 
+constexpr int64_t FIRST_SCHEMA_WITH_NAMES = 5;
 constexpr size_t TIES_MAX = 16; /* with more versions in one second, the file is sent */
 
 struct version {
@@ -21,25 +22,13 @@ struct versions {
     struct version item[TIES_MAX];
 };
 
-int name_match_create_index(struct sqlite3 *db, struct err *e)
-{
-    return db_exec(
-        db,
-        "CREATE INDEX IF NOT EXISTS artifacts_name ON artifacts(project, filename, accepted_at)",
-        e);
-}
-
 int name_match_open(struct name_match *m, struct err *e)
 {
-    int64_t version, indexed = 0;
+    int64_t version;
     int r = delivery_reader_begin(m->data, &m->db, &version, e);
 
     m->newest = nullptr;
-    if (r == 0 && m->db != nullptr) {
-        r = db_number(m->db, "SELECT 1 FROM sqlite_schema WHERE name = 'artifacts_name'", 0,
-                      &indexed, e);
-    }
-    return r != 0 || !indexed
+    return r != 0 || version < FIRST_SCHEMA_WITH_NAMES
                ? r
                : db_prepare(m->db,
                             "SELECT object_id, checksum, accepted_at FROM artifacts"

@@ -13,10 +13,6 @@ struct name_match {
     struct sqlite3_stmt *newest; /* nullptr: nothing is indexed */
 };
 
-/* For the owner of the database. No schema version has this index, so that earlier releases can
- * still open the file. */
-int name_match_create_index(struct sqlite3 *db, struct err *e) MUST_CHECK;
-
 /* Set the first three members, and close it in every case. */
 int name_match_open(struct name_match *m, struct err *e) MUST_CHECK;
 void name_match_close(struct name_match *m);

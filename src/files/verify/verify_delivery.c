@@ -83,6 +83,11 @@ static int make_schema_3(struct sqlite3 *db, struct err *e)
     return delivery_schema_migrate(db, 0, 3, e);
 }
 
+static int make_schema_4(struct sqlite3 *db, struct err *e)
+{
+    return delivery_schema_migrate(db, 0, 4, e);
+}
+
 static int make_schema(struct sqlite3 *db, struct err *e)
 {
     return delivery_schema_forward(db, 0, e);
@@ -249,7 +254,9 @@ static int check(struct verify_run *v)
     if (r != 0 || !known) {
         return r;
     }
-    r = verify_schema(v, v->version == 3 ? make_schema_3 : make_schema);
+    r = verify_schema(v, v->version == 3   ? make_schema_3
+                         : v->version == 4 ? make_schema_4
+                                           : make_schema);
     r = r == 0 ? verify_integrity(v) : r;
     /* With other tables the questions below would not mean what they say. */
     if (r != 0 || v->kinds[VERIFY_KIND_SCHEMA] > 0) {

@@ -349,7 +349,7 @@ static const char back_to_3[] =
     "DROP TRIGGER package_recounted; DROP TRIGGER artifact_added; DROP TRIGGER artifact_removed;"
     "DROP TABLE listing; DROP TABLE listing_totals; DROP TABLE counters;"
     "DROP INDEX packages_project; DROP INDEX packages_failed; DROP INDEX deliveries_late;"
-    "PRAGMA user_version=3;";
+    "DROP INDEX artifacts_name; PRAGMA user_version=3;";
 
 /* What was verified before there were numbers gets them in the order of its time. */
 static void test_an_older_database(void **state)

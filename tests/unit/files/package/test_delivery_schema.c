@@ -385,7 +385,7 @@ static void test_rows_say_the_same(void **state)
     delivery_index_close(open_index());
     all_rows(&after);
     assert_true(slice_eq(buf_slice(&before), buf_slice(&after)));
-    answer_is("PRAGMA user_version", "4\n");
+    answer_is("PRAGMA user_version", "5\n");
     /* What was not asked for then is not known, and nothing of it goes away. */
     answer_is("SELECT count(*), sum(identifier = object_id), sum(keys = ''), count(attempt_at),"
               " sum(late) FROM deliveries JOIN package_members USING(package_id)",
