@@ -311,10 +311,11 @@ for (const [browserName, start] of Object.entries(BROWSERS)) {
     await open('anonymous')
     assert.equal(await cookie(), OLD)
     await open('account')
-    assert.equal(await cookie(), `${OLD}.`)
+    const marked = await cookie()
+    assert.match(marked, new RegExp(`^${OLD}[.]\\d{1,4}$`))
     await open('loading')
-    await act(push('identify', 'ann'))
-    assert.equal(await cookie(), `${OLD}.`)
+    await act(`${push('identify', 'ann')}, ${push('remember')}`)
+    assert.equal(await cookie(), marked)
     await open('goodbye')
     const fresh = await cookie()
     assert.match(fresh, /^[\w-]{36}$/)
@@ -322,14 +323,23 @@ for (const [browserName, start] of Object.entries(BROWSERS)) {
     await route('later')
     await open('stranger')
     assert.equal(await cookie(), fresh)
+    // Bob signs in after Ann's session has expired, and Cat right after his sign-out.
+    await open('account-expiring')
+    await act(push('identify', 'bob'))
+    const bobs = await cookie()
+    await act(`${push('identify', null)}, ${push('identify', 'cat')}`)
+    const ids = [OLD, fresh, bobs, await cookie()].map((each) => each.split('.')[0])
+    assert.equal(new Set(ids).size, 4)
 
     const viewsIn = (all) => all.filter(({ event }) => event === '$pageview')
-    const views = viewsIn(await stored('all views', (all) => viewsIn(all).length === 9))
+    const views = viewsIn(await stored('all views', (all) => viewsIn(all).length === 10))
     const day = views[0].anonymous_id
     assert.deepEqual(Object.fromEntries(views.map((view) => [view.$pathname.slice(1), view.distinct_id])), {
       daily: day, 'account-daily': 'ann', 'daily-again': day, anonymous: OLD, account: 'ann', loading: OLD, goodbye: OLD, later: fresh, stranger: fresh,
+      'account-expiring': 'ann',
     })
-    assert.notEqual(fresh, OLD)
+    const claims = await stored('all sign-ins', (all) => all.filter((each) => each.event === '$identify' && each.distinct_id !== 'ann').length === 2)
+    assert.deepEqual(['bob', 'cat'].map((user) => claims.find((each) => each.event === '$identify' && each.distinct_id === user).$anon_distinct_id), ids.slice(2))
     await browser.close()
     await server.stop()
   }, { pool: 'browser' })

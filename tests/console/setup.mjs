@@ -90,7 +90,7 @@ export function setupTests() {
       step(7, '$identify', user, { $anon_distinct_id: DAILY, $ip: '203.0.113.3' })]);
     await server.cli('wait');
     await open('projects/atlas/persons?id=ann');
-    await see('1. Reports count their events for this person.');
+    await see('Reports also count the events of 1 daily ID for this person.');
     await shows(page.locator('.session button'), ['Viewed /account', 'Identified as ann']);
     await shows(page.locator('.stats .card:nth-child(-n+2) .value'), ['2', '1']);
     assert.doesNotMatch(await page.locator('main').textContent(), /cookieless_/);
@@ -101,11 +101,12 @@ export function setupTests() {
     await shows(page.locator('.session button'), ['Viewed /before', 'Viewed /someone-else']);
     assert.doesNotMatch(await page.locator('main').textContent(), /\bann\b|Erase/);
 
-    for (const [id, kind] of [[cookie, 'Anonymous'], [user, 'Identified']]) {
+    for (const [id, kind, entry] of [[cookie, 'Anonymous', 'Accepted the cookie'], [user, 'Identified', `Identified as ${user}`]]) {
       await open(`projects/atlas/persons?search=${id}`);
       await shows(rows.locator('.badge'), [kind]);
       await rows.getByRole('link', { name: id }).click();
       await shows(page.locator('h2.name, h2.name + .badge'), [id, kind]);
+      await shows(page.locator('.session li > div'), [entry]);
     }
   });
 

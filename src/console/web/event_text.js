@@ -65,8 +65,12 @@ export function interaction({ name, action, element_text: text, elements }) {
   return `${ACTIONS.get(action) ?? 'Clicked'} ${target}`;
 }
 
+/** The only own property of the event with which the site script's new cookie claims the daily ID. */
+const COOKIE_CLAIM = 'alias: "$posthog_cookieless"';
+
 /** An error's message, and the properties that the application sent itself. @param {Json} row */
 export function ownText({ error, own }) {
+  if (own === COOKIE_CLAIM) return '';
   const shortened = [...own].length > 300 ? `${own}…` : own;
   return [error, shortened].filter(Boolean).join(' · ');
 }
@@ -77,5 +81,6 @@ export function headline(row) {
   if (row.name === '$pageleave') return `Left ${eventPage(row) || 'the page'}`;
   if (row.name === '$identify' || row.type === 'identify')
     return `Identified as ${row.distinct_id}`;
+  if (row.name === '$create_alias' && row.own === COOKIE_CLAIM) return 'Accepted the cookie';
   return interaction(row) || row.name;
 }

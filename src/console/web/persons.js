@@ -170,7 +170,7 @@ function idsCard(uuid, ids) {
         Person: uuid && code(uuid),
         'Distinct IDs': listed.slice(0, IDS_SHOWN).map((id) => div('', code(id))),
         ...(daily > 0 && {
-          'Daily IDs': `${number(daily)}. Reports count their events for this person. This page leaves them out, because they may be someone else’s.`,
+          'Daily IDs': `Reports also count the events of ${count(daily, 'daily ID')} for this person. This page leaves them out, because they may be someone else’s.`,
         }),
         ...(ids.every(isDailyId) && {
           'Daily ID': 'It stands for everybody with one address and browser version on one day.',
