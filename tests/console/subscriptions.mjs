@@ -125,7 +125,7 @@ export function subscriptionTests() {
     await server.cli('wait');
     const funnel = `projects/anyway/funnels?step=trial&step=paid&timezone=UTC&from=${ago(50).slice(0, 10)}`;
     await open(`${funnel}&to=${ago(30).slice(0, 10)}`);
-    await see('1 dropped off (20%) · 1 late (20%) · 2 finished anyway or restarted (40%) · median time');
+    await see('Of the 5 at step 1: 1 dropped off (20%) · 1 late (20%) · 2 finished anyway or restarted (40%) · median time');
     await see('Finished anyway: took the last step');
     await see('Late: 1 person took a step only after the window of 14 days.');
     assert.equal(await page.locator('.result .warn').count(), 0);
@@ -155,7 +155,7 @@ export function subscriptionTests() {
       await audit(`daily-${report.split('?')[0]}`);
       assert.equal(await page.locator('.result .warn').count(), 0);
     }
-    await see('No verdict against “control”: “test”. Visitors without a stored ID');
+    await see('It is not clear whether “test” and “control” really differ. Visitors without a stored ID');
     assert.equal(await page.getByText(/still (convert|open)/).count(), 0);
   });
 

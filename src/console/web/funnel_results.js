@@ -93,6 +93,7 @@ function losses(context, row, before) {
   ];
   return div(
     'muted',
+    parts.length > 0 && `Of the ${number(before)} at step ${row.step - 1}: `,
     parts.flatMap((part, at) => [at > 0 && ' · ', part]),
   );
 }
@@ -119,7 +120,7 @@ function outcomeNotes({ params, window }, funnels) {
       other > 0 &&
         div(
           'muted',
-          'Finished anyway: took the last step, but skipped one or took them in another order. Restarted: took step 1 again, and that attempt is still running. Neither counts as converted.',
+          'Finished anyway: took the last step, but skipped one or took them in another order. Restarted: took step 1 again, and that attempt is still running. Neither counts as converted. Both count as still open until their window ends.',
         ),
     )
   );
@@ -216,12 +217,12 @@ function comparisonCard({ params, share }, funnels) {
       sentence(
         'moved',
         (names) =>
-          `No verdict against ${baseline}: ${names}. Some ${nounOf(params)}s started with more than one value, which could explain the difference. Choose a period in which each kept one value.`,
+          `It is not clear whether ${names} and ${baseline} really differ. Some ${nounOf(params)}s started with more than one value, which could explain the difference. Choose a period in which each kept one value.`,
       ),
       sentence(
         'daily',
         (names) =>
-          `No verdict against ${baseline}: ${names}. Visitors without a stored ID count once a day, so a value that brings them back on more days gets a lower rate. That could explain the difference. Test on visitors who sign in or accept the cookie.`,
+          `It is not clear whether ${names} and ${baseline} really differ. Visitors without a stored ID count once a day, so a value that brings them back on more days gets a lower rate. That could explain the difference. Choose a single day, or test on visitors who sign in or accept the cookie.`,
       ),
       funnels.some(([, steps]) => sumOf(steps, 'open')) &&
         div('muted', 'Some windows are still open, so this can change.'),
