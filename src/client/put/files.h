@@ -25,6 +25,7 @@ struct put_folder {
     bool is_known;          /* a command has been through all of its files */
 };
 
+/* The first two are of files to be sent, and the last three are final. */
 enum put_verdict : uint8_t {
     PUT_UNASKED,   /* it has no record that holds, and the server has yet to be asked by name */
     PUT_SEND,      /* the server does not have it */
@@ -48,6 +49,7 @@ struct put_file {
     const char *object_id, *checksum, *stamp;
     uint64_t size_bytes;
     const char *text;
+    uint64_t judged_ns; /* when the server last said something about it; monotonic */
     enum put_verdict verdict;
     bool may_be_link;   /* it was named, or is a link that --follow-links admits */
     bool is_forced;     /* it was named, or --again applies: the server is not asked by name */

@@ -42,6 +42,7 @@ struct import {
     size_t count, capacity;
     bool is_in_use; /* by a running command of an earlier release */
     struct put_target target;
+    char uploads_key[PUT_KEY_SIZE]; /* of the target whose unlisted uploads the command has */
 };
 
 static bool has_suffix(const char *name, const char *suffix)
@@ -125,6 +126,7 @@ static int import_list(struct import *im, struct slice text, struct put_files *f
     bool valid = take_field(&text, tag, sizeof tag);
     int r = 0;
 
+    put_state_new_command(im->state);
     if (valid && strcmp(tag, METADATA_TAG) == 0) {
         valid = take_field(&text, to->metadata, sizeof to->metadata) &&
                 take_field(&text, tag, sizeof tag);
@@ -184,6 +186,11 @@ static int import_upload(struct import *im, struct slice text, bool is_done,
     bool was_verified =
         json_member(text, SLICE("verified"), &flag) && slice_eq(flag, SLICE("true"));
     s->verified = was_verified;
+    put_key(to, "", "", id);
+    if (strcmp(id, im->uploads_key) != 0) {
+        memcpy(im->uploads_key, id, PUT_KEY_SIZE);
+        put_state_new_command(s);
+    }
     int r = want(im, files, path, name, &before, e);
     if (r != 0) {
         return r;
@@ -212,7 +219,6 @@ static int import_all(struct import *im, const char *verb, struct err *e)
         struct buf text = {};
 
         im->target = (struct put_target){};
-        put_state_new_command(im->state);
         r = path_join(path, im->state->dir, old->name, e);
         if (r == 0 && !path_is_missing(path)) { /* else another command has just imported it */
             r = os_load_file(path, FILE_BYTES_MAX, &text, e);

@@ -49,7 +49,7 @@ static void await_delivery(struct put_job *j, struct put_file *file)
     file->stamp = nullptr; /* so that it is read again */
     enum tus_end end = tus_await_verified(&u);
     if (end == TUS_ACCEPTED && file->is_fresh) {
-        file->verdict = PUT_STORED;
+        file->verdict = PUT_STORED; /* it was verified since it was last judged */
         return;
     }
     if (end != TUS_STOPPED && !file->is_fresh) {
@@ -63,15 +63,21 @@ static void await_delivery(struct put_job *j, struct put_file *file)
 static void confirm(struct put_job *j, struct put_file *file)
 {
     uint64_t pause_ms = 0;
+    bool was_sent_again = false;
 
     while (!interrupt_came()) {
-        if (file->verdict == PUT_UNCHANGED) {
+        if (put_skip_is_outdated(file)) {
             put_skip_ask_again(j, file);
-        } else if (file->verdict == PUT_PENDING) {
+        }
+        if (file->verdict == PUT_PENDING) {
             (void)interrupt_pause_ms(pause_ms); /* it still shows as verified until it is resent */
             pause_ms = pause_ms * 2 < ASK_AGAIN_MS_MAX ? pause_ms * 2 + ASK_AGAIN_MS : pause_ms;
             await_delivery(j, file);
-        } else if ((file->verdict == PUT_UNASKED || file->verdict == PUT_SEND) && !j->denied) {
+        } else if (file->verdict <= PUT_SEND && was_sent_again) {
+            put_report_upload(j, file, &(struct tus_upload){.err.text = "it keeps going missing"},
+                              TUS_GONE);
+        } else if (file->verdict <= PUT_SEND && !j->denied) {
+            was_sent_again = true;
             put_state_mark(j->state, file, ROW_WANTED);
             [[maybe_unused]] int ignored = put_state_sync(j->state, UINT64_MAX, &(struct err){});
             file->is_fresh = true; /* its upload is a new one */

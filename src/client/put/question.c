@@ -164,6 +164,8 @@ static bool judge(struct put_job *j, bool by_name, struct put_file *file, struct
         j->lost += file->verdict != PUT_PENDING && !file->was_sent &&
                    json_member(answer, SLICE("message"), &(struct slice){});
         file->verdict = PUT_PENDING;
+    } else if (destination.len == 0 && file->is_fresh) {
+        file->verdict = PUT_PENDING; /* an earlier release, whose status is enough for this file */
     } else {
         set_unknown(j, file, "cannot check the destination",
                     destination.len > 0 ? answer : SLICE("{\"message\":\"upgrade the server\"}"));
@@ -188,6 +190,7 @@ static void judge_all(struct put_job *j, struct put_question *q)
     struct json_iter answers = json_iter_array(list);
     for (size_t i = 0; i < q->count; i++) {
         answer = json_next_element(&answers, &answer) ? answer : SLICE("{}");
+        q->files[i]->judged_ns = os_clock_mono_ns();
         if (!judge(j, q->by_name, q->files[i], answer)) {
             q->files[left++] = q->files[i];
         }
@@ -230,8 +233,11 @@ void put_question_finish(struct put_job *j, struct put_question *q)
         (void)interrupt_pause_ms(q->count > 0 ? AGAIN_MS : 0);
     }
     for (size_t i = 0; i < q->count; i++) {
-        if (q->files[i]->verdict != PUT_UNKNOWN) {
-            q->files[i]->verdict = q->by_name ? PUT_SEND : PUT_UNTRIED;
+        struct put_file *file = q->files[i];
+
+        file->judged_ns = os_clock_mono_ns();
+        if (file->verdict != PUT_UNKNOWN && !(file->verdict == PUT_PENDING && file->is_fresh)) {
+            file->verdict = q->by_name ? PUT_SEND : PUT_UNTRIED;
         }
     }
     q->count = 0;

@@ -162,6 +162,7 @@ static void conclude(struct put_job *j, struct put_attempt *a)
     } else {
         file->text = put_files_keep(&j->files, buf_slice(&u->receipt));
         file->verdict = file->is_fresh ? PUT_PENDING : PUT_UNCHANGED;
+        file->judged_ns = os_clock_mono_ns();
         file->stamp = nullptr; /* so that it is read again */
         put_state_mark(j->state, file, ROW_UNVERIFIED);
     }

@@ -9,6 +9,8 @@
 #include "term/interrupt.h"
 
 constexpr size_t QUESTIONS_AT_ONCE = 4;
+constexpr uint64_t PENDING_AGE_NS = NS_PER_S; /* one question then spares a request for each file */
+constexpr uint64_t PRESENT_AGE_NS = 600 * NS_PER_S;
 constexpr uint64_t READ_AHEAD_BYTES = 64 << 20;
 constexpr size_t NAMES_BYTES_MAX = 100'000; /* as JSON; the server takes 256 KiB */
 
@@ -190,13 +192,22 @@ void put_skip_by_names(struct put_job *j, struct put_file *first)
 
 /* ---- while waiting for deliveries ---- */
 
+bool put_skip_is_outdated(const struct put_file *file)
+{
+    const uint64_t age_ns = os_clock_mono_ns() - file->judged_ns;
+
+    return file->verdict == PUT_UNCHANGED ||
+           (file->verdict == PUT_PENDING && age_ns > PENDING_AGE_NS) ||
+           (file->verdict == PUT_STORED && age_ns > PRESENT_AGE_NS);
+}
+
 void put_skip_ask_again(struct put_job *j, struct put_file *first)
 {
     const struct put_file *end = j->files.item + j->files.count;
     struct put_question q = {.count = 1, .files = {first}};
 
     for (struct put_file *file = first + 1; file < end && q.count < PUT_QUESTION_MAX; file++) {
-        if (file->verdict == PUT_UNCHANGED || (file->verdict == PUT_PENDING && !file->is_fresh)) {
+        if (file->verdict == PUT_PENDING || put_skip_is_outdated(file)) {
             q.files[q.count++] = file;
         }
     }

@@ -12,6 +12,9 @@
 int put_skip_by_records(struct put_job *j, struct err *e) MUST_CHECK;
 /* Decides `first`, which is PUT_UNASKED, and as many of the following as fit the page cache. */
 void put_skip_by_names(struct put_job *j, struct put_file *first);
+/* With --verified: whether to ask before the verdict is acted on. Uploads and waits can take hours,
+ * in which a destination can be lost. */
+bool put_skip_is_outdated(const struct put_file *file);
 /* Asks again about `first`, and about the following files that are still to be confirmed. */
 void put_skip_ask_again(struct put_job *j, struct put_file *first);
 

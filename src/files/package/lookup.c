@@ -59,6 +59,7 @@ static int put_question(const struct paths *p, const struct lookup *lookup, stru
 
     jw_object(&text, nullptr);
     jw_uint(&text, "max_age_ms", lookup->max_age_ms);
+    jw_uint(&text, "asked_ms", os_clock_mono_ns() / NS_PER_MS);
     jw_array(&text, "files");
     for (const struct lookup_file *f = lookup->files; f < lookup->files + lookup->count; f++) {
         jw_object(&text, nullptr);
@@ -177,6 +178,9 @@ static bool parse_question(struct slice text, struct arena *arena, struct lookup
         !json_member(text, SLICE("files"), &files)) {
         return false;
     }
+    /* The time in the queue counts, unless the two processes have different clocks. */
+    const uint64_t queued_ms = os_clock_mono_ns() / NS_PER_MS - json_u64_or_zero(text, "asked_ms");
+    out->max_age_ms += queued_ms < 2 * LOOKUP_WORK_MS ? queued_ms : 0;
     struct json_iter list = json_iter_array(files);
     while (out->count < LOOKUP_FILES_MAX && json_next_element(&list, &element)) {
         struct lookup_file *f = &out->files[out->count++];

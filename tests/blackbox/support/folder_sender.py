@@ -23,7 +23,8 @@ class FolderSender(Sender):
         self.message = result.stderr.decode(errors="replace")
         assert result.returncode == code, self.message
         return {line["file"].removeprefix(f"{self.folder}/"):
-                line["receipt"]["object_id"] if "receipt" in line else line["error"]["code"] for line in receipts(result)}
+                line["receipt"]["object_id"] if "receipt" in line else line["error"]["code"]
+                for line in receipts(result)}
 
     def forget(self):
         """As a new container does."""

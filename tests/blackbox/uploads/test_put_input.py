@@ -95,15 +95,17 @@ def test_files_with_equal_times_are_told_apart(sender, drop):
     if not any(write_twins() for _ in range(100)):
         pytest.skip("this file system gives every write a time of its own")
     with FakeTus() as fake:
-        wait_for(lambda: sender.put(fake, drop).returncode == 0 and not sender.in_records("SELECT 1 FROM files WHERE stamp = ''"))
+        wait_for(lambda: sender.put(fake, drop).returncode == 0
+                 and not sender.in_records("SELECT 1 FROM files WHERE stamp = ''"))
         for old, new in "xt", "yx", "ty":
             (drop / old).rename(drop / new)
         assert sender.put(fake, drop).returncode == 0
     assert stored(fake) == {"a": b"a", "x/page": b"y", "y/page": b"x"}
 
 
-TREE = ["a.tmp", "b.txt", ".git/HEAD", "cache", "out/x", "raw/1.cr2", "raw/deep/2.cr2", "src/cache/c", "src/out/y", "src/a.tmp",
-        "src/.git", "src/raw/3.cr2", "logs/4.gz", "logs/old/5.gz", "odd/a+b(1)$", "odd/[x]", "odd/*", "odd/é", "odd/-", "odd/]"]
+TREE = ["a.tmp", "b.txt", ".git/HEAD", "cache", "out/x", "raw/1.cr2", "raw/deep/2.cr2", "src/cache/c", "src/out/y",
+        "src/a.tmp", "src/.git", "src/raw/3.cr2", "logs/4.gz", "logs/old/5.gz", "odd/a+b(1)$", "odd/[x]", "odd/*",
+        "odd/é", "odd/-", "odd/]"]
 
 
 def all_but(*names):
@@ -149,7 +151,8 @@ def test_exclude_leaves_out_what_rsync_does(sender):
         (tree / name).touch()
     with FakeTus() as fake:
         for patterns, excluded in EXCLUDED.items():
-            result = sender.put(fake, "--json", *(f"--exclude={pattern}" for pattern in patterns.split()), "tree/", cwd=sender.path)
+            options = [f"--exclude={pattern}" for pattern in patterns.split()]
+            result = sender.put(fake, "--json", *options, "tree/", cwd=sender.path)
             sent = [line["file"].removeprefix("tree/") for line in receipts(result)]
             assert (result.returncode, all_but(*sent)) == (0, excluded), patterns
 
@@ -160,7 +163,8 @@ def test_exclude_and_the_operands(sender, drop):
         for pattern in "", "/", "./a", "[a":
             assert sender.put(fake, f"--exclude={pattern}", drop).returncode == 2
         assert sender.put(fake, "--exclude=drop", drop).returncode == 1 and fake.requests == []
-        result = sender.put(fake, "--exclude=*.key", "--exclude=private", "--exclude=/drop", "b.key", "private", "drop", cwd=sender.path)
+        result = sender.put(fake, "--exclude=*.key", "--exclude=private", "--exclude=/drop",
+                            "b.key", "private", "drop", cwd=sender.path)
         assert (result.returncode, result.stderr.count(b"it matches --exclude"), stored(fake)) == (0, 2, {"a": b"a"})
         assert sender.put(fake, "--exclude=private", os.path.join(sender.path, "private/")).returncode == 0
         assert "notes" in stored(fake)

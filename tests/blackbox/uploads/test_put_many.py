@@ -368,3 +368,12 @@ def test_different_files_with_one_name_cause_a_warning(sender):
                                 ("scans/a scans/a/1", 0)]:
             result = sender.put(fake, *operands.split(), cwd=sender.path)
             assert (result.returncode, result.stderr.count(b"`tallyman put PARENT`")) == (0, count), result.stderr
+
+
+def test_commands_share_a_session_directory(sender):
+    files = [sender.file(f"f{n}", b"%d" % n) for n in range(8)]
+    with FakeTus() as fake:
+        commands = [sender.start("put", "demo", *fake.options, file) for file in files]
+        messages = [command.communicate(timeout=HANG_SECONDS)[1] for command in commands]
+    assert [message.count(b"\n") for message in messages] == [1] * 8, messages
+    assert_each_stored_once(sender, fake, files)

@@ -122,7 +122,8 @@ def test_only_a_key_that_may_upload_can_ask_by_name(world, sender, anonymous):
     if anonymous:
         world.cli("project", "set", sender.project, "--no-require-key")
     question = {"files": [{"name": "a", "checksum": f"blake3:{blake3(FILES['a'])}"}]}
-    for token, status in ((None, 403 if anonymous else 401), ("tms_wrong", 401), (sender.key(scopes="artifacts:delete"), 403),
+    for token, status in ((None, 403 if anonymous else 401), ("tms_wrong", 401),
+                          (sender.key(scopes="artifacts:delete"), 403),
                           (sender.key(world.directory_project().name), 403), (key, 200)):
         answer = sender.ask({"Authorization": f"Bearer {token}"} if token else {}, **question)
         assert (answer.status, ids["a"].encode() in answer.body) == (status, status == 200)
@@ -137,10 +138,11 @@ def test_only_a_key_that_may_upload_can_ask_by_name(world, sender, anonymous):
 def test_bad_questions_are_refused(sender):
     file = {"name": "a", "checksum": "blake3:" + "0" * 64}
     assert sender.ask(files=[file] * 1000).json == {"files": [{"state": "absent"}] * 1000}
-    for question in ({"files": [file] * 1001}, {"files": [file], "object_ids": []}, {"files": 1}, {"files": ["a"]},
-                     *({"files": [{**file, **bad}]} for bad in ({"name": ""}, {"name": "a\0"}, {"name": "a" * 1025}, {"name": 1},
-                                                                {"checksum": "blake3:" + "g" * 64}, {"checksum": "0" * 71})),
-                     *({"files": [], **bad} for bad in ({"metadata": 1}, {"metadata": "a !"}, {"destination_max_age_ms": -1}))):
+    bad_files = [{"name": ""}, {"name": "a\0"}, {"name": "a" * 1025}, {"name": 1}, {"checksum": "blake3:" + "g" * 64},
+                 {"checksum": "0" * 71}]
+    bad_options = [{"object_ids": []}, {"metadata": 1}, {"metadata": "a !"}, {"destination_max_age_ms": -1}]
+    for question in ({"files": [file] * 1001}, {"files": 1}, {"files": ["a"]},
+                     *({"files": [file | bad]} for bad in bad_files), *({"files": []} | bad for bad in bad_options)):
         assert sender.ask(**question).status == 400, question
 
 

@@ -3,6 +3,7 @@ import json
 import random
 import shutil
 import time
+import urllib.parse
 from types import SimpleNamespace
 
 import pytest
@@ -128,8 +129,9 @@ def test_a_file_that_the_server_has_lost_is_sent_again(world, workdir, damage, o
 @pytest.mark.parametrize("has_copies", [True, False])
 def test_a_merged_file_is_looked_for_by_its_package(world, workdir, has_copies):
     files = {f"{n}.warc.zst": warc[0] for n, warc in enumerate(warc_files(random.Random(1), workdir, 3))}
-    sender, place = in_directory(world, workdir, "--packager=mergewarc", "--package-target=1MB", "--package-trigger=1MB",
-                                 "--package-max-wait=2s", *[] if has_copies else ["--retention=1s"], files=files)
+    sender, place = in_directory(world, workdir, "--packager=mergewarc", "--package-target=1MB",
+                                 "--package-trigger=1MB", "--package-max-wait=2s",
+                                 *[] if has_copies else ["--retention=1s"], files=files)
     ids = sender.send("--verified")
     assert sender.send("--verified") == ids and "missing" not in sender.message
     if not has_copies:
@@ -182,8 +184,8 @@ def bucket(make_server, minio, workdir):
         store, keys = minio.bucket(), workdir / "keys"
         keys.write_text(f"{minio.access_key}\n{minio.secret_key}\n")
         for name in "p", "other":
-            server.cli("project", "create", name, "--endpoint", relay.url, "--region", minio.region, "--bucket", store.name,
-                       "--credentials-file", keys, check=0)
+            server.cli("project", "create", name, "--endpoint", relay.url, "--region", minio.region,
+                       "--bucket", store.name, "--credentials-file", keys, check=0)
         sender = FolderSender(SimpleNamespace(server=server, data=server.data), "p", workdir,
                               {f"größe {n}": b"x" * n for n in range(20)})
         ids, requests = sender.send("--verified"), []
@@ -208,8 +210,8 @@ def test_a_bucket_is_listed(bucket):
 
     page = b"<ListBucketResult><IsTruncated>%s</IsTruncated>%s</ListBucketResult>"
     unordered = b"".join(b"<Contents><Key>%s</Key><Size>1</Size></Contents>" % key for key in (b"z", b"y"))
-    for answer in (listing_is(403, b"<Error><Code>AccessDenied</Code></Error>"), listing_is(200, page % (b"false", unordered)),
-                   listing_is(200, page % (b"true", b""))):
+    for answer in (listing_is(403, b"<Error><Code>AccessDenied</Code></Error>"),
+                   listing_is(200, page % (b"false", unordered)), listing_is(200, page % (b"true", b""))):
         bucket.intercept(answer)
         assert sender.send("--verified") == ids and bucket.requests == ["GET"] + ["HEAD"] * 20
 
@@ -217,6 +219,30 @@ def test_a_bucket_is_listed(bucket):
                    listing_is(200, b"<html>")):
         bucket.intercept(answer)
         assert sender.send("--verified", code=1) == dict.fromkeys(ids, "failed") and "PUT" not in bucket.requests
+
+
+def test_a_large_bucket_costs_no_more_requests_than_it_has_pages(bucket):
+    sender, ids, chance = bucket.sender, bucket.ids, random.Random(1)
+    objects = {f"{chance.getrandbits(128):032x}/other": 1 for _ in range(3000)}
+    objects |= {f"{ids[f'größe {n}']}/größe_{n}": n for n in range(20)}
+
+    def list_page(request):
+        query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(request.path).query))
+        if "start-after" not in query:
+            return None
+        keys = [key for key in sorted(objects) if key > query["start-after"]]
+        page = "".join(f"<Contents><Key>{key}</Key><Size>{objects[key]}</Size></Contents>" for key in keys[:1000])
+        more = json.dumps(len(keys) > 1000)
+        return 200, {}, f"<ListBucketResult><IsTruncated>{more}</IsTruncated>{page}</ListBucketResult>".encode()
+
+    bucket.intercept(list_page)
+    assert sender.send("--verified") == ids and "missing" not in sender.message
+    assert set(bucket.requests) == {"GET"} and 2 <= len(bucket.requests) <= 4 + 8  # its pages, and one for each thread
+    del objects[f"{max(ids.values())}/größe_{max(ids, key=ids.get).split()[1]}"]
+    objects[f"{ids['größe 3']}/größe_3"] = 4
+    answer = sender.ask(object_ids=list(ids.values()), destination_max_age_ms=0).json["files"]
+    missing = {name for name, file in zip(ids, answer, strict=True) if file["destination"] != "present"}
+    assert missing == {max(ids, key=ids.get), "größe 3"}
 
 
 def test_senders_cause_a_bounded_number_of_lookups(bucket):
