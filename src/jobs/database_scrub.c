@@ -1,60 +1,65 @@
-/* The rows of zeros belong to no project. Whichever scrub finishes next removes them all. */
+/* The row `scrubbed` of `meta` says that nothing is left of what releases before 0.13.0 removed. */
 #include "jobs/database_scrub.h"
 
+#include "base/log.h"
+#include "store/db.h"
 #include "store/disk_reserve.h"
-#include "store/shrink.h"
-#include "store/sql.h"
 
-constexpr int64_t FILL_BYTES = 256 << 10;
-
-static int fill_job(void *, struct store *s, struct err *e)
-{
-    int64_t free_pages;
-    int r = db_number(store_db(s), "PRAGMA freelist_count", 0, &free_pages, e);
-
-    if (r != 0 || free_pages == 0) {
-        return r;
-    }
-    r = sql_run(store_db(s), "INSERT INTO erasure_filler VALUES(NULL, 0, zeroblob(?1))",
-                SQL_ARGS(SQL_INT(FILL_BYTES)), e);
-    r = r != 0 ? r : db_number(store_db(s), "PRAGMA freelist_count", 0, &free_pages, e);
-    return r != 0 || free_pages == 0 ? r : STORE_AGAIN;
-}
-
-int database_scrub_fill(struct job *job, struct err *e)
-{
-    disk_reserve_release();
-    return worker_commit(job->worker, fill_job, nullptr, e);
-}
-
-struct finishing {
-    struct database_scrub *scrub;
-    enum shrink_scrub progress;
+struct polling {
+    struct scrub_request *request;
+    int result;
+    struct err failure;
 };
 
-static int finish_job(void *ctx, struct store *s, struct err *e)
+/* The scrub's failure is not returned, because it would undo the other jobs of this turn. */
+static int poll_job(void *ctx, struct store *s, struct err *e)
 {
-    struct finishing *f = ctx;
-    int r = db_exec(
-        store_db(s),
-        "DELETE FROM erasure_filler WHERE id IN (SELECT id FROM erasure_filler LIMIT 8)", e);
+    struct polling *p = ctx;
 
-    if (r != 0 || sqlite3_changes(store_db(s)) != 0) {
-        return r != 0 ? r : STORE_AGAIN;
-    }
-    f->progress = shrink_scrub(s, !f->scrub->emptying);
-    f->scrub->emptying = true;
-    return 0;
+    p->result = scrub_poll(s, p->request, &p->failure);
+    return p->result != 0
+               ? 0
+               : db_exec(store_db(s), "INSERT OR IGNORE INTO meta VALUES('scrubbed', 1)", e);
 }
 
-int database_scrub_finish(struct job *job, struct database_scrub *scrub, struct err *e)
+int database_scrub_await(struct job *job, struct scrub_request *request, struct err *e)
 {
-    struct finishing f = {.scrub = scrub};
-    int r = worker_commit(job->worker, finish_job, &f, e);
+    struct polling p = {.request = request};
 
-    if (r != 0 || f.progress < SCRUB_EMPTIED) {
-        return r != 0 ? r : JOB_AGAIN;
+    disk_reserve_release();
+    int r = worker_commit(job->worker, poll_job, &p, e);
+    if (r != 0) {
+        return r;
     }
-    scrub->rewritten = f.progress == SCRUB_REWRITTEN;
-    return 0;
+    if (p.result < 0) {
+        *e = p.failure;
+    }
+    return p.result == SCRUB_PENDING ? JOB_AGAIN : p.result;
+}
+
+int database_scrub_after_upgrade(struct job *job, struct scrub_request *request, struct err *e)
+{
+    static const char sql[] =
+        "SELECT NOT EXISTS(SELECT 1 FROM meta WHERE name = 'scrubbed')"
+        " AND (EXISTS(SELECT 1 FROM user_erasures WHERE physical AND finished_ms <> 0)"
+        " OR EXISTS(SELECT 1 FROM project_deletions WHERE finished_ms IS NOT NULL))";
+    int64_t is_due = request->run != 0;
+    int r = is_due != 0 ? 0 : db_number(job->db, sql, 0, &is_due, e);
+
+    if (r != 0 || is_due == 0) {
+        return r;
+    }
+    if (request->run == 0) {
+        log_line(LOG_INFO, "store",
+                 "removing from " STORE_FILE " what earlier erasures and deletions left");
+    }
+    r = database_scrub_await(job, request, e);
+    if (r == 0) {
+        log_line(LOG_INFO, "store", "%s",
+                 request->is_complete
+                     ? "nothing is left in " STORE_FILE " of earlier erasures and deletions"
+                     : "parts of " STORE_FILE " could not be examined, so erased text may be left");
+        *request = (struct scrub_request){};
+    }
+    return r;
 }

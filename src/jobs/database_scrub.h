@@ -1,19 +1,16 @@
-/* database_scrub: removes the text of deleted rows from tallyman.sqlite and its write-ahead log.
- * An erasure's physical pass and a project's deletion both end with it. Two scrubs may overlap. */
+/* database_scrub: lets a job wait for a scrub of tallyman.sqlite (store/scrub/scrub.h). An erasure's
+ * physical pass and a project's deletion both end with one. */
 #ifndef JOBS_DATABASE_SCRUB_H
 #define JOBS_DATABASE_SCRUB_H
 
+#include "store/scrub/scrub.h"
 #include "worker/job.h"
 
-/* Starting again from zeros is always correct. */
-struct database_scrub {
-    bool emptying;  /* the store has been asked to empty the write-ahead log */
-    bool rewritten; /* the whole file was, so no page in use has a remnant either */
-};
-
-/* Overwrites every free page, by filling it with a row of zeros. */
-int database_scrub_fill(struct job *job, struct err *e) MUST_CHECK;
-/* Frees those pages again. Returns JOB_AGAIN until the write-ahead log has been emptied. */
-int database_scrub_finish(struct job *job, struct database_scrub *scrub, struct err *e) MUST_CHECK;
+/* Returns JOB_AGAIN until a scrub has ended that began after the first call with this request. */
+int database_scrub_await(struct job *job, struct scrub_request *request, struct err *e) MUST_CHECK;
+/* The same, but only if an earlier release has erased a user or deleted a project, and no scrub has
+ * ended since. */
+int database_scrub_after_upgrade(struct job *job, struct scrub_request *request,
+                                 struct err *e) MUST_CHECK;
 
 #endif

@@ -89,9 +89,9 @@ static int finish_job(void *ctx, struct store *s, struct err *e)
     return r != 0 ? r : user_erasure_save(s, x, e);
 }
 
-int erasure_conclude(struct job *job, struct user_erasure *x, bool rewritten, struct err *e)
+int erasure_conclude(struct job *job, struct user_erasure *x, bool scrubbed_all, struct err *e)
 {
-    const struct erasure_report report = {x, job->clickhouse->target, job->db, rewritten};
+    const struct erasure_report report = {x, job->clickhouse->target, job->db, scrubbed_all};
     struct ending ending = {.x = x};
 
     ensure(x->physical ? x->step == ERASURE_DATABASE || x->step == ERASURE_LIFETIME

@@ -30,9 +30,9 @@ int obstacle_after_step(struct obstacle *o, struct job *job, int r, const struct
 bool obstacle_report(const struct obstacle *o, struct job *job, const char *subject,
                      const struct user_erasure *x, const char *step);
 
-/* Stores the report of an erasure that has had its last step. `rewritten`: SQLite's file was, as a
- * whole. ERR_GONE as for user_erasure_save. */
-int erasure_conclude(struct job *job, struct user_erasure *x, bool rewritten,
+/* Stores the report of an erasure that has had its last step. `scrubbed_all`: no page of SQLite's
+ * file was left alone. ERR_GONE as for user_erasure_save. */
+int erasure_conclude(struct job *job, struct user_erasure *x, bool scrubbed_all,
                      struct err *e) MUST_CHECK;
 
 #endif

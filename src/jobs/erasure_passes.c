@@ -17,7 +17,6 @@
 #include "os/os.h"
 #include "store/disk_reserve.h"
 #include "store/mutations/erasure_pass.h"
-#include "store/replication/takeover.h"
 
 #define GATHER_NS            (30 * NS_PER_S) /* at most, for erasures that are still being hidden */
 #define LIFETIME_POLL_MS_MAX 10000
@@ -32,12 +31,11 @@ struct passes {
         struct erasure_pass members;
         struct erasure_purge purge;
         uint64_t gathering_since_ns;
-        struct database_scrub scrub;
-        bool filling;
+        struct scrub_request scrub;
     } pass;
     unsigned rollbacks; /* of ClickHouse, which no purge so far has preceded */
     bool resumed;       /* every erasure at ERASURE_LIFETIME has had a scrub by this process */
-    bool rewritten;     /* SQLite's file, by the latest scrub */
+    bool scrubbed_all;  /* the latest scrub left no page of SQLite's file alone */
 };
 
 struct task {
@@ -130,7 +128,7 @@ static int finish_each(struct task *t, enum erasure_step step, int64_t project, 
                0 &&
            x.id != 0) {
         if ((project == 0 || x.project == project) && x.after < below) {
-            r = erasure_conclude(t->job, &x, t->all->rewritten, e);
+            r = erasure_conclude(t->job, &x, t->all->scrubbed_all, e);
         }
         if (r != 0 && r != ERR_GONE) {
             break;
@@ -158,26 +156,23 @@ static int await_parts(struct task *t, struct err *e)
     return r != 0 ? r : move_pass(t, ERASURE_FREE_PAGES, e);
 }
 
-static int fill_pages(struct task *t, struct err *e)
+static int begin_scrub(struct task *t, struct err *e)
 {
-    t->all->pass.filling = true;
-    int r = database_scrub_fill(t->job, e);
-    return r != 0 ? r : move_pass(t, ERASURE_DATABASE, e);
+    int r = database_scrub_await(t->job, &t->all->pass.scrub, e);
+
+    return r < 0 ? r : move_pass(t, ERASURE_DATABASE, e);
 }
 
-/* Each node has its own free pages, so the node that finishes must have filled them itself. */
+/* After a restart or on another node, this begins a scrub of its own. */
 static int scrub_database(struct task *t, struct err *e)
 {
     struct pass *p = &t->all->pass;
+    int r = database_scrub_await(t->job, &p->scrub, e);
 
-    if (takeover_is_clustered() && !p->filling) {
-        return move_pass(t, ERASURE_FREE_PAGES, e);
-    }
-    int r = database_scrub_finish(t->job, &p->scrub, e);
     if (r != 0) {
         return r;
     }
-    t->all->rewritten = p->scrub.rewritten;
+    t->all->scrubbed_all = p->scrub.is_complete;
     r = finish_each(t, ERASURE_DATABASE, p->members.project, 1, e);
     r = r != 0 ? r : move_pass(t, ERASURE_LIFETIME, e);
     if (r == 0) {
@@ -210,7 +205,7 @@ static const struct {
     // clang-format off
     [ERASURE_ROWS]       = {"rows",           purge_rows,     USE_DELETE, ERASURE_SLOW_MS},
     [ERASURE_PARTS]      = {"replaced parts", await_parts,    USE_WRITE,  ERASURE_POLL_MS},
-    [ERASURE_FREE_PAGES] = {"free pages",     fill_pages,     USE_WRITE,  ERASURE_POLL_MS},
+    [ERASURE_FREE_PAGES] = {"free pages",     begin_scrub,    USE_WRITE,  ERASURE_POLL_MS},
     [ERASURE_DATABASE]   = {"database",       scrub_database, USE_WRITE,  ERASURE_POLL_MS},
     [ERASURE_LIFETIME]   = {"replaced parts", await_lifetime, USE_READ,   ERASURE_SLOW_MS},
     // clang-format on

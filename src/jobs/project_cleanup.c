@@ -48,12 +48,16 @@ typedef int deletion_job_fn(struct store *s, struct project_deletion *d, struct 
 
 /* The step "remnants" runs for one deletion at a time. Zeros are always correct. */
 struct remnants {
-    int64_t project; /* whose turn it is; EARLIER_DELETIONS; or 0 */
-    enum { REMNANTS_PARTS, REMNANTS_FREE_PAGES, REMNANTS_LOG } stage;
+    int64_t project; /* whose turn it is, or 0 */
+    bool has_purged_parts;
     struct erasure_purge purge;
-    struct database_scrub scrub;
+    struct scrub_request scrub;
 };
-constexpr int64_t EARLIER_DELETIONS = -1;
+
+struct deletions {
+    struct remnants remnants;
+    struct scrub_request after_upgrade;
+};
 
 struct task {
     struct job *job;
@@ -305,36 +309,26 @@ static int clear_tables(struct task *t, struct err *e)
 }
 
 /* The embedded engine's replaced parts, and SQLite's free space. A failure ends the turn. */
-static int remove_remnants_of(struct job *job, int64_t project, struct err *e)
+static int remove_remnants(struct task *t, struct err *e)
 {
-    struct remnants *m = JOB_STATE(job, struct remnants);
-    const struct clickhouse_options *target = job->env->clickhouse;
-    bool has_parts = project != EARLIER_DELETIONS && target != nullptr && target->embedded;
+    struct remnants *m = &JOB_STATE(t->job, struct deletions)->remnants;
+    const struct clickhouse_options *target = t->env->clickhouse;
     int64_t replaced_s;
     int r = 0;
 
-    if (m->project != 0 && m->project != project) {
+    if (m->project != 0 && m->project != t->deletion.project) {
         return JOB_AGAIN;
     }
-    m->project = project;
-    if (m->stage == REMNANTS_PARTS) {
-        r = has_parts ? erasure_purge_parts(job, &m->purge, &replaced_s, e) : 0;
-        m->stage += r == 0;
+    m->project = t->deletion.project;
+    if (!m->has_purged_parts && target != nullptr && target->embedded) {
+        r = erasure_purge_parts(t->job, &m->purge, &replaced_s, e);
+        m->has_purged_parts = r == 0;
     }
-    if (m->stage == REMNANTS_FREE_PAGES) {
-        r = database_scrub_fill(job, e);
-        m->stage += r == 0;
-    }
-    r = r != 0 ? r : database_scrub_finish(job, &m->scrub, e);
+    r = r != 0 ? r : database_scrub_await(t->job, &m->scrub, e);
     if (r != JOB_AGAIN) {
         *m = (struct remnants){};
     }
     return r;
-}
-
-static int remove_remnants(struct task *t, struct err *e)
-{
-    return remove_remnants_of(t->job, t->deletion.project, e);
 }
 
 /* Returns an error if nothing is left but local copies that need the operator. Its text must fit
@@ -487,25 +481,13 @@ static int advance(struct task *t, struct err *e)
     }
 }
 
-static int note_scrub_job(void *, struct store *s, struct err *e)
+static int scrub_after_upgrade(struct job *job, struct err *e)
 {
-    return project_deletion_note_scrub(s, e);
-}
+    int r = database_scrub_after_upgrade(job, &JOB_STATE(job, struct deletions)->after_upgrade, e);
 
-/* Releases before 0.12.0 left a deleted project's text in SQLite's free space. */
-static int scrub_after_earlier_deletions(struct job *job, struct err *e)
-{
-    bool due = JOB_STATE(job, struct remnants)->project == EARLIER_DELETIONS;
-    int r = due ? 0 : project_deletion_lacks_scrub(job->db, &due, e);
-
-    if (r != 0 || !due) {
-        return r;
-    }
-    r = remove_remnants_of(job, EARLIER_DELETIONS, e);
-    if (r == JOB_AGAIN) {
-        return job_waits(job, POLL_MS, "the remnants of earlier deletions are being removed");
-    }
-    return r != 0 ? r : worker_commit(job->worker, note_scrub_job, nullptr, e);
+    return r == JOB_AGAIN
+               ? job_waits(job, POLL_MS, "the remnants of earlier deletions are being removed")
+               : r;
 }
 
 int project_cleanup_step(struct job *job, struct err *failure)
@@ -541,7 +523,7 @@ int project_cleanup_step(struct job *job, struct err *failure)
         failure->code == 0) {
         err_set(failure, e.code, "cannot check the restored projects: %.200s", e.text);
     }
-    int earlier = scrub_after_earlier_deletions(job, &e);
+    int earlier = scrub_after_upgrade(job, &e);
     if (earlier < 0 && failure->code == 0) {
         err_set(failure, earlier, "cannot remove what earlier deletions left: %.200s", e.text);
     }

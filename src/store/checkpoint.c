@@ -27,6 +27,7 @@
 #include "base/thread.h"
 #include "os/os.h"
 #include "store/db.h"
+#include "store/scrub/gap_filter.h"
 
 #define PAGE_BYTES  4096u
 #define FRAME_BYTES (PAGE_BYTES + 24u) /* a page and its header in the WAL */
@@ -39,6 +40,7 @@
 struct checkpointer {
     struct sqlite3 *db;
     struct sqlite3_stmt *scan;
+    struct gap_filter *gaps;
     uint64_t frames_max;
     void (*wake_loop)(void *ctx);
     void *wake_ctx;
@@ -98,6 +100,7 @@ enum pass_kind { PASS_PACED, PASS_AT_ONCE, PASS_TRUNCATE };
 
 static int move_frames(struct checkpointer *c, enum pass_kind kind, int *frames, int *moved)
 {
+    gap_filter_prepare(c->gaps);
     if (kind == PASS_PACED) {
         return db_checkpoint_paced(c->db, &c->hurry, frames, moved);
     }
@@ -411,6 +414,9 @@ int checkpoint_open(const char *path, const struct store_options *options,
         r = db_exec(c->db, "PRAGMA wal_autocheckpoint=0", e);
     }
     if (r == 0) {
+        r = gap_filter_attach(c->db, &c->gaps, e);
+    }
+    if (r == 0) {
         r = db_prepare(c->db,
                        "SELECT project, uuid FROM receipts WHERE (project, uuid) > (?1, ?2)"
                        " ORDER BY project, uuid LIMIT ?3",
@@ -450,7 +456,9 @@ void checkpoint_close(struct checkpointer *c)
         thread_join(c->thread);
     }
     sqlite3_finalize(c->scan);
-    sqlite3_close(c->db);
+    int closed = sqlite3_close(c->db);
+    ensure(closed == SQLITE_OK); /* or the file would still use the filter */
+    gap_filter_free(c->gaps);
     cond_destroy(&c->passed);
     cond_destroy(&c->work);
     mutex_destroy(&c->lock);

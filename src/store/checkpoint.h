@@ -4,7 +4,8 @@
  * 3/8 of wal_bytes_max wait to be moved. By then the queue has reused its pages, so each is written
  * once, and with its neighbours. Past wal_bytes_max the loop holds its turns until a pass that
  * moved everything has ended; the next commit then begins the WAL anew. The same thread reads the
- * large table of receipts for the filter in front of it (receipts.h). */
+ * large table of receipts for the filter in front of it (receipts.h). Each page loses the
+ * remnants of moved rows on its way (scrub/gap_filter.h). */
 #ifndef STORE_CHECKPOINT_H
 #define STORE_CHECKPOINT_H
 

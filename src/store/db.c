@@ -113,7 +113,7 @@ static int settings(struct sqlite3 *db, const char *name, int cache_kib, struct 
         return store_err(e, db, what);
     }
     /* secure_delete=FAST: Debian's default zeroes every freed page and so writes it once more;
-     * docs and seed promise logical deletion, not erasure. */
+     * only a scrub needs that (scrub/scrub.h). */
     return db_exec(db,
                    "PRAGMA mmap_size=0; PRAGMA temp_store=MEMORY;"
                    "PRAGMA synchronous=FULL; PRAGMA secure_delete=FAST;"
@@ -176,7 +176,8 @@ static ssize_t (*write_at)(int fd, const void *p, size_t n, off_t at); /* SQLite
  * page. Where blocks are smaller than that, on ext4 of less than 512 MiB say, the rest of the page
  * is a hole, and on a full disk touching it is a SIGBUS. So the whole page is written: it lies
  * behind the end of the file, or is the first one and holds nothing. No room is then an answer
- * (SQLITE_IOERR_SHMSIZE). SQLite writes single NULs for nothing else with our settings. */
+ * (SQLITE_IOERR_SHMSIZE). SQLite writes single NULs for nothing else with our settings, and
+ * scrub/sweep.c never does. */
 static ssize_t write_page(int fd, const void *p, size_t n, off_t at)
 {
     static const char page[SHM_PAGE_BYTES];

@@ -6,16 +6,18 @@
 #include "os/os.h"
 #include "store/internal.h"
 
-#define MIB            (INT64_C(1) << 20)
-#define FREE_MIN       (16 * MIB) /* less is not worth shrinking */
-#define SPARE          (4 * MIB)  /* stays free, for the next events */
-#define VACUUM_MAX     (32 * MIB) /* in use, for a VACUUM that holds up the event loop */
-#define SLICED_MAX     (64 * MIB) /* free; see is_quicker_to_rewrite */
-#define BACKLOG_EVENTS 10000
-#define QUIET_TICKS    3
-#define RETRY_TICKS    60
-#define FOLLOW_UPS     20
-#define SLICE_NS       UINT64_C(5000000)
+#define MIB                 (INT64_C(1) << 20)
+#define FREE_MIN            (16 * MIB) /* less is not worth shrinking */
+#define SPARE               (4 * MIB)  /* stays free, for the next events */
+#define VACUUM_MAX          (32 * MIB) /* in use, for a VACUUM that holds up the event loop */
+#define SLICED_MAX          (64 * MIB) /* free; see is_quicker_to_rewrite */
+#define BACKLOG_EVENTS      10000
+#define QUIET_TICKS         3
+#define RETRY_TICKS         60
+#define FOLLOW_UPS          20
+#define SLICE_NS            UINT64_C(5000000)
+#define REPORT_NS           (10 * NS_PER_S)
+#define REPORT_INSTRUCTIONS 100000 /* of SQLite, between two looks at the clock */
 
 static const struct problem_kind oversized = {
     .code = "queue_file_oversized",
@@ -88,16 +90,30 @@ static int vacuum_on_disk(struct store *s, const struct usage *u, struct err *e)
     return r != 0 ? r : vacuum(s, u, e);
 }
 
+static int report_rewrite(void *ctx)
+{
+    uint64_t *next_ns = ctx;
+
+    if (os_clock_mono_ns() >= *next_ns) {
+        *next_ns = os_clock_mono_ns() + REPORT_NS;
+        log_line(LOG_INFO, "store", "still rewriting %s, which is needed only once", STORE_FILE);
+    }
+    return 0;
+}
+
 int shrink_convert(struct store *s, struct err *e)
 {
     struct usage u;
     struct err why;
     int r = read_usage(s, &u, e);
 
-    if (r != 0 || u.incremental || !is_due(&u) || u.used <= VACUUM_MAX || !has_room(s, &u)) {
+    if (r != 0 || u.incremental || !has_room(s, &u)) {
         return r;
     }
+    uint64_t report_ns = os_clock_mono_ns() + REPORT_NS;
+    sqlite3_progress_handler(s->db, REPORT_INSTRUCTIONS, report_rewrite, &report_ns);
     r = vacuum_on_disk(s, &u, &why);
+    sqlite3_progress_handler(s->db, 0, NULL, NULL);
     if (r == ERR_IO) {
         return err_set(e, r, "%s", why.text);
     }
@@ -128,7 +144,7 @@ static int run_slice(struct store_job *job, struct store *s, struct err *e)
     int r = read_usage(s, &before, e);
 
     (void)job;
-    for (after = before; r == 0 && after.free > SPARE;) {
+    for (after = before; r == 0 && after.free > SPARE && !scrub_is_sweeping(s);) {
         r = db_exec(s->db, "PRAGMA incremental_vacuum(32)", e);
         r = r != 0 ? r : read_usage(s, &after, e);
         if (r == 0 && os_clock_mono_ns() >= until_ns) {
@@ -160,40 +176,6 @@ static void truncate_file(struct store *s, const struct usage *u)
     }
 }
 
-/* ---- after an erasure ---- */
-
-enum shrink_scrub shrink_scrub(struct store *s, bool begin)
-{
-    s->shrink.scrub = begin ? SCRUB_WANTED : s->shrink.scrub;
-    return s->shrink.scrub;
-}
-
-/* SQLite can leave copies of the rows that it moves between pages. Only VACUUM removes those. */
-static void scrub(struct store *s)
-{
-    struct shrink *shrink = &s->shrink;
-    struct os_stat wal;
-    struct usage u;
-    struct err e;
-
-    if (checkpoint_state(s->checkpointer, &e) != CHECKPOINT_GO || read_usage(s, &u, &e) != 0) {
-        return;
-    }
-    if (shrink->scrub == SCRUB_WANTED) {
-        shrink->rewritten = u.used <= VACUUM_MAX && has_room(s, &u);
-        if (shrink->rewritten && convert_while_serving(s, &u, &e) != 0) {
-            log_failure(&e);
-            shrink->rewritten = false;
-        }
-        shrink->scrub = SCRUB_EMPTYING;
-    }
-    checkpoint_if_idle(s->checkpointer, true);
-    if (os_stat(sqlite3_filename_wal(sqlite3_db_filename(s->db, "main")), &wal) == 0 &&
-        wal.size == 0) {
-        shrink->scrub = shrink->rewritten ? SCRUB_REWRITTEN : SCRUB_EMPTIED;
-    }
-}
-
 void shrink_tick(struct store *s)
 {
     const struct account_sums *sums = &s->account.committed;
@@ -201,13 +183,10 @@ void shrink_tick(struct store *s)
     struct usage u;
     struct err e;
 
-    if (shrink->scrub == SCRUB_WANTED || shrink->scrub == SCRUB_EMPTYING) {
-        scrub(s);
-    }
     if (sums->pending_events - sums->quarantined > BACKLOG_EVENTS && shrink->quiet_ticks > 0) {
         shrink->quiet_ticks = 0;
     }
-    if (shrink->queued || ++shrink->quiet_ticks < QUIET_TICKS) {
+    if (shrink->queued || scrub_is_sweeping(s) || ++shrink->quiet_ticks < QUIET_TICKS) {
         return;
     }
     shrink->quiet_ticks = 0;

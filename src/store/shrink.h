@@ -1,19 +1,16 @@
 /* shrink: returns the free pages of tallyman.sqlite to the file system after a backlog.
  *
  * A file with auto_vacuum=INCREMENTAL shrinks in background slices. An older file is converted by
- * one VACUUM: while serving if little of it is in use, and otherwise at startup. Both are ordinary
- * transactions, so a crash or a full disk leaves the file as it was. */
+ * one VACUUM at startup, because a scrub needs its pointer maps too. If space was short then, it is
+ * converted while serving, once little of it is in use. Both are ordinary transactions,
+ * so a crash or a full disk leaves the file as it was. */
 #ifndef STORE_SHRINK_H
 #define STORE_SHRINK_H
 
 #include "store/store.h"
 
-enum shrink_scrub { SCRUB_IDLE, SCRUB_WANTED, SCRUB_EMPTYING, SCRUB_EMPTIED, SCRUB_REWRITTEN };
-
 struct shrink {
     struct store_job job;
-    enum shrink_scrub scrub;
-    bool rewritten; /* by this scrub */
     bool queued;
     int quiet_ticks; /* without a backlog, since the last look; negative after a failure */
     int follow_ups;  /* looks left at which little free space is enough, as a backlog ends */
@@ -23,9 +20,6 @@ struct shrink {
 int shrink_convert(struct store *s, struct err *e) MUST_CHECK;
 /* Between turns, about once a second. */
 void shrink_tick(struct store *s);
-/* Event loop. With `begin`, has later ticks rewrite the file, if little of it is in use, and then
- * empty the WAL. Returns the progress; the last two states are final. */
-enum shrink_scrub shrink_scrub(struct store *s, bool begin);
 /* Withdraws a waiting job. */
 void shrink_close(struct store *s);
 

@@ -354,6 +354,7 @@ int store_close(struct store *s, struct err *e)
         return 0;
     }
     shrink_close(s);
+    scrub_close(s);
     if (s->log.touch_queued) {
         TAILQ_REMOVE(&s->waiting[STORE_BACKGROUND], &s->log.touch, link);
     }
@@ -440,6 +441,7 @@ void store_tick(struct store *s)
         }
         quarantine_report_damaged(s);
         queue_mark_save(s);
+        scrub_advance(s);
         shrink_tick(s);
         turn_log_tick(s);
     } else if (s->displaced && s->wal_frames > 0) {

@@ -268,6 +268,7 @@ static void end_turn(struct store *s, int code, struct err *why)
     } else {
         tell(s, 0, NULL);
         store_merge_if_due(s);
+        scrub_advance(s);
     }
 }
 

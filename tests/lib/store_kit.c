@@ -53,7 +53,9 @@ struct uuid skit_uuid(uint32_t number)
 
 size_t skit_text(uint32_t number, char out[SKIT_TEXT_MAX])
 {
-    size_t n = number >= SKIT_BIG ? 9000 + number * 7 : 40 + number * 37 % 700;
+    size_t n = number >= SKIT_TAILED ? 8100 + number
+               : number >= SKIT_BIG  ? 9000 + number * 7
+                                     : 40 + number * 37 % 700;
     int head = snprintf(out, SKIT_TEXT_MAX, "{\"event\":\"e%u\",\"pad\":\"", number);
     memset(out + head, 'a' + (int)(number % 26), n - (size_t)head - 2);
     /* Large texts do not compress, so that they take overflow pages. */

@@ -22,6 +22,7 @@
 #define SKIT_PROJECTS 2
 #define SKIT_WHY      480
 #define SKIT_BIG      120 /* events from this number on have large texts */
+#define SKIT_TAILED   154 /* and from this one on, they do not fill their last overflow page */
 
 enum skit_state {
     SKIT_NONE, /* never sent, or surely undone */

@@ -6,6 +6,7 @@
 
 #include "base/ensure.h"
 #include "os/os.h"
+#include "store/scrub/scrub.h"
 #include "tests/lib/journal_kit.h"
 #include "tests/lib/os_vfs.h"
 
@@ -235,6 +236,31 @@ static void run_large(struct store_run *run)
     end(run);
 }
 
+/* The second large events get the pages of the first, with their text behind the new rows' ends. */
+static void run_scrub(struct store_run *run)
+{
+    struct scrub_request request = {0};
+    struct err e;
+
+    begin(run);
+    put(run, SKIT_BIG, 6);
+    put(run, 0, 12);
+    deliver(run, SKIT_BIG, 6);
+    put(run, SKIT_TAILED, 6);
+    deliver(run, 0, between(run, 4, 9));
+    for (uint32_t t = 0; t < 12 && run->s != NULL; t++) {
+        const struct store *before = run->s;
+        if (scrub_poll(run->s, &request, &e) != SCRUB_PENDING) {
+            break;
+        }
+        model_clock_advance(model_in_use(), UINT64_C(2000000000));
+        store_tick(run->s);
+        put(run, 20 + t, 1);
+        request.run = run->s == before ? request.run : 0;
+    }
+    end(run);
+}
+
 /* Leaves room for so many bytes. */
 static void ballast(uint64_t room)
 {
@@ -282,7 +308,7 @@ const struct store_scenario store_scenarios[] = {
     {"turns", run_turns, true, 0, 7, 24},       {"deliver", run_deliver, true, 0, 8, 24},
     {"merge", run_merge, true, 0, 7, 24},       {"checkpoint", run_checkpoint, true, 0, 7, 16},
     {"reopen", run_reopen, true, 0, 7, 16},     {"large", run_large, true, 0, 6, 12},
-    {"full", run_full, true, 832u << 10, 5, 6},
+    {"full", run_full, true, 832u << 10, 5, 6}, {"scrub", run_scrub, true, 0, 5, 6},
 };
 const unsigned store_scenario_count = sizeof store_scenarios / sizeof *store_scenarios;
 

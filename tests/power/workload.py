@@ -83,7 +83,7 @@ class Work:
         """All clients, for a while, and until there is enough of all, however slow the machine is; the caller ends the server under
         them."""
         self.stopping = threading.Event()
-        clients = [self.append] * HISTORY_CLIENTS + [self.capture] * CAPTURE_CLIENTS + [self.upload]
+        clients = [self.append] * HISTORY_CLIENTS + [self.capture] * CAPTURE_CLIENTS + [self.upload, self.remove]
         threads = [threading.Thread(target=self.client, args=(what, random.Random(self.rng.getrandbits(64)))) for what in clients]
         for thread in threads:
             thread.start()
@@ -161,6 +161,8 @@ class Work:
                 for _ in range(1 if rng.random() < 0.5 else rng.randint(2, 30)):
                     name = str(uuid.UUID(int=rng.getrandbits(128), version=4))
                     fill = "x" * (rng.randint(0, 800) if rng.random() < 0.2 else 10)
+                    if rng.random() < 0.05:  # ends within an overflow page, whose rest a scrub zeroes
+                        fill = base64.b64encode(rng.randbytes(rng.randint(9000, 9300))).decode()
                     made.append((name, '{"event":"e","distinct_id":"d","uuid":"%s","properties":{"fill":"%s"}}' % (name, fill)))
                 request = Request(made)
                 self.requests.append(request)
@@ -185,6 +187,20 @@ class Work:
         request.ids = ids
         request.stamp = stamp if request.stamp is None else request.stamp
         return True
+
+    def remove(self, rng):
+        """Deletes projects with long profiles, so that the database is scrubbed beside the other clients."""
+        while not self.stopping.is_set():
+            path = f"/api/v1/projects/gone{next(self.count)}"
+            profiles = [{"type": "capture", "event": "$set", "distinct_id": f"u{n}",
+                         "properties": {"$set": {"a": "gone" * rng.randint(10, 3000)}}} for n in range(12)]
+            for method, target, body in (("POST", "/api/v1/projects", {"id": path.rpartition("/")[2]}),
+                                         ("POST", f"{path}/events", {"events": profiles}), ("DELETE", path, None)):
+                answer = self.server.request(method, target, body and json.dumps(body), JSON if body else {})
+                if answer.status == 503:
+                    return
+                assert answer.status in (200, 201, 202), (answer.status, answer.body)
+            self.stopping.wait(0.5)
 
     def upload(self, rng):
         line = Connection(self.server.socket_path)
@@ -296,7 +312,9 @@ def queue_rows(data):
     db = sqlite3.connect(f"file:{data}/tallyman.sqlite?mode=ro", uri=True, timeout=60)
     try:
         rows = {str(uuid.UUID(bytes=name)): (n, queued_text(text, size).decode())
-                for n, name, text, size in db.execute("SELECT id, uuid, text, text_bytes FROM events")}
-        return rows, db.execute("SELECT count(*) FROM projects").fetchone()[0]
+                for n, name, text, size in db.execute(
+                    "SELECT id, uuid, text, text_bytes FROM events"
+                    " WHERE project NOT IN (SELECT id FROM projects WHERE name GLOB 'gone*')")}
+        return rows, db.execute("SELECT count(*) FROM projects WHERE name = ?", [PROJECT]).fetchone()[0]
     finally:
         db.close()

@@ -74,27 +74,6 @@ static int put_detached(const struct erasure_report *report, struct buf *out, st
     return r;
 }
 
-/* A remnant lies in a page of the table that held the row. The queue's pages do not last, and an
- * erased person keeps a row. So a project that has none of these rows has no remnant either. */
-static int put_fragments(const struct erasure_report *report, struct buf *out, struct err *e)
-{
-    int64_t possible = 0;
-    int r = sql_numbers(
-        report->db,
-        "SELECT EXISTS(SELECT 1 FROM person_ids WHERE project = ?1)"
-        " OR EXISTS(SELECT 1 FROM person_backlog) OR EXISTS(SELECT 1 FROM rejected)"
-        " OR EXISTS(SELECT 1 FROM delivery_quarantine)"
-        " OR EXISTS(SELECT 1 FROM events_held) OR EXISTS(SELECT 1 FROM mutation_outbox)",
-        SQL_ARGS(SQL_INT(report->erasure->project)), &possible, e);
-
-    if (possible != 0) {
-        put_place(out, "sqlite_fragments", "kept", UNCOUNTED,
-                  "rarely, a page in use holds a remnant of a moved row, which no new backup "
-                  "copies; to remove it, stop the server and run VACUUM on the file");
-    }
-    return r;
-}
-
 static int put_bytes(const struct erasure_report *report, struct buf *out, struct err *e)
 {
     const struct clickhouse_options *target = report->target;
@@ -106,9 +85,11 @@ static int put_bytes(const struct erasure_report *report, struct buf *out, struc
     put_place(out, "sqlite_free_space", physical ? "removed" : "kept", UNCOUNTED,
               physical ? "free pages were overwritten, and the write-ahead log was emptied"
                        : "free pages and the write-ahead log; a physical erasure clears them");
-    int r = physical && !report->rewritten ? put_fragments(report, out, e) : 0;
-    if (r != 0) {
-        return r;
+    if (physical && !report->scrubbed_all) {
+        put_place(
+            out, "sqlite_fragments", "kept", UNCOUNTED,
+            "some pages could not be examined, and may hold remnants of moved rows; to remove "
+            "them, stop the server and run VACUUM on the file");
     }
     for (const struct query_table *t = target->query_table; t != NULL; t = t->next) {
         if (keeps_leftover(t)) {

@@ -9,7 +9,7 @@ struct erasure_report {
     const struct user_erasure *erasure;
     const struct clickhouse_options *target;
     struct sqlite3 *db;
-    bool rewritten; /* tallyman.sqlite was rewritten as a whole */
+    bool scrubbed_all; /* the scrub left no page of tallyman.sqlite alone */
 };
 
 /* Appends a JSON array. It holds nothing that identifies the user. */

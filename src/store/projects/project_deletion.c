@@ -1,8 +1,7 @@
 /* Rows are removed in slices, so other projects keep their latency. Each slice leaves the counters
  * correct, so `verify` passes at any point of a deletion. Rows of `meta`:
  *
- *   files_after_PROJECT   see files_after in struct project_deletion
- *   deletions_scrubbed    the latest finished_ms that a scrub of the database has covered */
+ *   files_after_PROJECT   see files_after in struct project_deletion */
 #include "store/projects/project_deletion.h"
 
 #include <stdio.h>
@@ -134,26 +133,6 @@ int project_deletion_next(struct sqlite3 *db, int64_t after, struct project_dele
     return sql_each(db,
                     SELECT_DELETION " WHERE project > ?1 AND finished_ms IS NULL ORDER BY project",
                     SQL_ARGS(SQL_INT(after)), read_deletion, out, e);
-}
-
-int project_deletion_lacks_scrub(struct sqlite3 *db, bool *due, struct err *e)
-{
-    int64_t found = 0;
-    int r = sql_numbers(db,
-                        "SELECT 1 FROM project_deletions WHERE finished_ms >"
-                        " ifnull((SELECT value FROM meta WHERE name = 'deletions_scrubbed'), -1)",
-                        nullptr, &found, e);
-
-    *due = found != 0;
-    return r;
-}
-
-int project_deletion_note_scrub(struct store *s, struct err *e)
-{
-    return db_exec(s->db,
-                   "REPLACE INTO meta SELECT 'deletions_scrubbed', ifnull(max(finished_ms), 0)"
-                   " FROM project_deletions",
-                   e);
 }
 
 static int run_for(struct store *s, int64_t project, const char *sql, struct err *e)
@@ -293,13 +272,12 @@ int project_deletion_finish(struct store *s, struct project_deletion *d, struct 
     if (r != 0) {
         return r;
     }
-    r = sql_run(
+    return sql_run(
         s->db,
         "UPDATE project_deletions SET finished_ms = ?2, purged_below = ?3 WHERE project = ?1",
         SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms()),
                  SQL_INT(d->abandons_events ? -1 : s->next_id)),
         e);
-    return r != 0 ? r : project_deletion_note_scrub(s, e);
 }
 
 int project_deletion_clear_tables(struct store *s, struct project_deletion *d, struct err *e)

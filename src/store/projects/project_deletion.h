@@ -39,8 +39,6 @@ static inline bool project_deletion_is_held(const char *error)
 {
     return slice_starts(slice_cstr(error), SLICE(DELETION_HELD));
 }
-/* Sets *due if a deletion has finished without a scrub of the database, as before 0.12.0. */
-int project_deletion_lacks_scrub(struct sqlite3 *db, bool *due, struct err *e) MUST_CHECK;
 /* Whether a deletion takes care of this table. */
 bool project_deletion_covers(const char *table);
 
@@ -57,7 +55,5 @@ int project_deletion_clear_tables(struct store *s, struct project_deletion *d,
                                   struct err *e) MUST_CHECK;
 /* Removes those settings too, and frees the project's name. */
 int project_deletion_finish(struct store *s, struct project_deletion *d, struct err *e) MUST_CHECK;
-/* Records that a scrub has covered all finished deletions. */
-int project_deletion_note_scrub(struct store *s, struct err *e) MUST_CHECK;
 
 #endif

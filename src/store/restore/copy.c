@@ -19,14 +19,12 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/param.h>
 
 #include "os/bulk.h"
 #include "os/os.h"
 #include "store/db.h"
 #include "store/restore/copy_file.h"
 #include "store/restore/page_scrub.h"
-#include "store/sql.h"
 #include "store/verify/verify_internal.h"
 
 #define PATIENCE_NS UINT64_C(10000000000)
@@ -70,20 +68,11 @@ static int copy_pages(struct copying *c)
 
 static int begin_scrub(struct copying *c)
 {
-    static const char sql[] = "SELECT page_size, page_count, auto_vacuum"
-                              " FROM pragma_page_size, pragma_page_count, pragma_auto_vacuum";
-    int64_t found[3] = {};
-    int reserved_bytes = -1; /* asks without changing it */
-    int r = sql_numbers(c->from, sql, nullptr, found, c->e);
+    struct page_format format;
+    int r = page_format_read(c->from, &format, c->e);
     if (r != 0) {
         return r;
     }
-    (void)sqlite3_file_control(c->from, "main", SQLITE_FCNTL_RESERVE_BYTES, &reserved_bytes);
-    const struct page_format format = {.page_bytes = (uint32_t)found[0],
-                                       .usable_bytes =
-                                           (uint32_t)(found[0] - MAX(reserved_bytes, 0)),
-                                       .page_count = (uint32_t)MAX(found[1], 1),
-                                       .has_pointer_maps = found[2] != 0};
     page_scrub_free(c->scrub); /* of an earlier attempt */
     c->scrub = page_scrub_new(format);
     copy_file_scrub(c->scrub, format.page_bytes);

@@ -6,16 +6,7 @@
 #ifndef STORE_PAGE_SCRUB_H
 #define STORE_PAGE_SCRUB_H
 
-#include <stdint.h>
-
-#include "base/err.h"
-
-struct page_format {
-    uint32_t page_bytes;
-    uint32_t usable_bytes; /* without the reserved end of each page */
-    uint32_t page_count;
-    bool has_pointer_maps; /* with auto_vacuum */
-};
+#include "store/scrub/page_layout.h"
 
 struct page_scrub;
 

@@ -71,12 +71,12 @@ def test_a_conversion_waits_for_space_instead_of_filling_the_disk(small_disk, ma
     assert verify(server.data)["ok"]
 
 
-FILES = {"incremental": 0, "while serving": 1, "at startup": 33}
+FILES = {"incremental": 0, "small conversion": 1, "large conversion": 33}
 KILLS = [("-wal", "pwrite64", 40), ("", "pwrite64", 4), ("", "ftruncate", 1)]
 
 
 @pytest.mark.parametrize(("kind", "suffix", "call", "count"), [
-    pytest.param(kind, *kill, marks=[] if (kind, kill) == ("while serving", KILLS[1]) else pytest.mark.slow)
+    pytest.param(kind, *kill, marks=[] if (kind, kill) == ("small conversion", KILLS[1]) else pytest.mark.slow)
     for kind in FILES for kill in KILLS])
 def test_a_kill_while_the_file_shrinks_loses_nothing(make_server, workdir, kind, suffix, call, count):
     server = make_server()

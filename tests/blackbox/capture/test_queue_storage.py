@@ -137,7 +137,7 @@ def test_after_a_large_backlog_only_a_file_with_little_in_it_is_rewritten(make_s
 
 @pytest.mark.integration
 @pytest.mark.no_engine
-@pytest.mark.parametrize("used_mib", [0, 33], ids=["while serving", "at startup"])
+@pytest.mark.parametrize("used_mib", [0, 33], ids=["small", "large"])
 def test_an_older_file_is_converted_and_shrinks(make_server, used_mib):
     server = make_server()
     client = Client(server)

@@ -1,21 +1,19 @@
 """A unique text is planted in every kind of place where users' data can arrive. After a removal, it is neither in the
 decoded contents of the data directory nor in a new backup. A feature that stores users' data needs a place here."""
 import base64
-import contextlib
 import json
 import secrets
-import sqlite3
 
 import pytest
 from artifact_world import BODY
 from capture_world import Far
 from deleted_files import FLAGS, Files, Upload
 from disk_site import merging, warc
-from mutation_client import Client, edit_database
+from mutation_client import Client
 from person_client import event, identify
 from stored_text import holders
 from user_erasures import Erasures, places
-from waiting import HANG_SECONDS, wait_for
+from waiting import HANG_SECONDS
 from webhook_kit import receiver, start  # noqa: F401 (fixtures)
 
 pytestmark = [pytest.mark.integration, pytest.mark.costly]
@@ -101,30 +99,16 @@ class Site(Files, Erasures):
         assert {place for place, _ in self.left_in(self.server.data)} == set(self.texts)
 
 
-def grow_database(server):
-    """Takes tallyman.sqlite beyond the size up to which the server rewrites it."""
-    assert server.stop() == 0
-    edit_database(server, "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 9000)"
-                          " INSERT INTO meta SELECT 'padding ' || i || hex(randomblob(900)), 0"
-                          " FROM n, (VALUES (1), (2))")
-    server.start()
-
-
-@pytest.mark.parametrize("size", ["small", "large"])
 @pytest.mark.parametrize("removal", ["erase", "delete files", "delete project"])
-def test_nothing_is_left(start, receiver, workdir, removal, size):  # noqa: F811
-    if (removal, size) == ("delete files", "large"):
-        pytest.skip("tallyman.sqlite holds nothing of a file")
+def test_nothing_is_left(start, receiver, workdir, removal):  # noqa: F811
     server = start(*FLAGS)
-    if size == "large":
-        grow_database(server)
     site, other = Site(server, workdir), Site(server, workdir)
     other.send(event("ann", set={"a": other.text("another project")}))
     if removal == "erase":
         site.plant_events(receiver)
         site.check_planted()
         report = json.loads(site.cli("person", "erase", site.name, site.text("distinct ID"), "--yes", "--json").stdout)
-        assert ("sqlite_fragments" in places(report, "kept")) == (size == "large")
+        assert "sqlite_fragments" not in places(report, "kept")
     elif removal == "delete files":
         files = site.plant_files()
         site.check_planted()
@@ -137,22 +121,7 @@ def test_nothing_is_left(start, receiver, workdir, removal, size):  # noqa: F811
         assert site.request("DELETE", f"/api/v1/projects/{site.name}").status == 202
         site.cli("sinks", "resume")
         site.cli("project", "delete", site.name, "--yes", "--wait", HANG_SECONDS)
-    if size == "small":
-        assert site.left_in(server.data) == set()
+    assert site.left_in(server.data) == set()
     assert site.left_in_new_backup() == set()
     assert other.left_in(workdir / "backup")
     site.cli("verify")
-
-
-def test_the_remnants_of_an_earlier_releases_deletion_go_at_the_start(make_server, workdir):
-    server = make_server()
-    site = Site(server, workdir)
-    site.cli("project", "delete", site.name, "--yes", "--wait", HANG_SECONDS)
-    assert server.stop() == 0
-    with contextlib.closing(sqlite3.connect(server.data / "tallyman.sqlite", isolation_level=None)) as db:
-        db.execute("PRAGMA secure_delete = OFF")
-        db.execute("INSERT INTO meta VALUES(?, 1)", [site.text("free pages") * 2000])
-        db.execute("DELETE FROM meta WHERE length(name) > 1000 OR name = 'deletions_scrubbed'")
-    site.check_planted()
-    server.start()
-    wait_for(lambda: not site.left_in(server.data))

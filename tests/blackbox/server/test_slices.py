@@ -93,7 +93,6 @@ def test_no_statement_of_a_slice_grows_with_the_data(start, workdir, monkeypatch
     for table in ("receipts ", "receipts_recent", "persons ", "person_origins", "events_held", "rejected",
                   "delivery_quarantine", "identity_dirty", "mutation_audit"):
         assert any(sql.startswith(f"DELETE FROM {table}") for sql in small), f"no slice of {table} was counted"
-    # A VACUUM is no slice. It runs only while the file is small.
     grown = [f"{small[sql]} -> {steps}: {sql}" for sql, steps in large.items()
-             if steps > max(3 * small[sql], NEGLIGIBLE_STEPS) and "vacuum_" not in sql]
+             if steps > max(3 * small[sql], NEGLIGIBLE_STEPS)]
     assert not grown, "\n".join(grown)
