@@ -69,7 +69,12 @@ def read_table(database: str) -> dict[str, dict[str, Any]]:
     db = sqlite3.connect(f"{Path(database).absolute().as_uri()}?mode=ro", uri=True)
     db.row_factory = sqlite3.Row
     db.text_factory = lambda text: text.decode(errors="backslashreplace")
-    rows = {RECORD_KEY.format_map(row): {name: storable(row[name]) for name in row.keys()} for row in db.execute(QUERY)}
+    rows = {}
+    for row in db.execute(QUERY):
+        key = RECORD_KEY.format_map(row)
+        if key in rows:
+            raise ValueError(f"several rows have the record key {key!r}; RECORD_KEY must name unique columns")
+        rows[key] = {name: storable(row[name]) for name in row.keys()}
     db.close()
     return rows
 
@@ -104,6 +109,8 @@ def batches(events: Iterable[NewEvent], too_large: list[str]) -> Iterator[list[N
 def main(database: str, state_path: str, url: str = "unix:data/tallyman.sock") -> None:
     client = Client(url, token=os.environ.get("TALLYMAN_TOKEN"))
     state = sqlite3.connect(state_path)
+    if state.execute("SELECT 1 FROM sqlite_schema WHERE tbl_name NOT IN ('records', 'cursor')").fetchone():
+        raise ValueError(f"{state_path} has other tables, so it is not this program's state")
     state.executescript("PRAGMA secure_delete = ON;" + SCHEMA)
     frontier = catch_up(client, state)
     too_large: list[str] = []

@@ -8,6 +8,7 @@ It exits with 0 only if every file was restored and has its checksum.
 import argparse
 import hashlib
 import json
+import re
 import subprocess
 import sys
 import tempfile
@@ -18,6 +19,8 @@ from pathlib import Path
 
 MANIFEST_SUFFIX = ".manifest.jsonl"
 MANIFEST_START = b'{"type":"tallyman-package"'
+# Manifests, partial copies, parts of the ledger, and what a check of the disk has found.
+IS_NO_UPLOAD = re.compile(r"\.manifest\.jsonl$|/\.tallyman-|ledger-\d{4}-\d\d-\d+\.jsonl\.zst|^lost\+found/")
 CHUNK_BYTES = 1 << 20
 
 
@@ -49,7 +52,19 @@ class Restore:
             self.fail(self.source, "rclone could not copy everything")
         return self.scratch / folder
 
+    def find_files_without_manifest(self) -> None:
+        """Each delivered file lies in a folder, beside its manifest."""
+        listing = subprocess.run(["rclone", "lsf", "--recursive", "--files-only", "--fast-list", "--", self.source],
+                                 stdout=subprocess.PIPE, text=True, errors="replace")
+        if listing.returncode != 0:
+            self.fail(self.source, "rclone could not list everything")
+        paths = set(listing.stdout.split("\n"))
+        for path in sorted(paths):
+            if "/" in path and not IS_NO_UPLOAD.search(path) and path + MANIFEST_SUFFIX not in paths:
+                self.fail(path, "it has no manifest, so a file may be missing or outdated")
+
     def versions(self) -> Iterator[Version]:
+        self.find_files_without_manifest()
         folder = self.fetch("manifests", "--fast-list", "--include", f"*{MANIFEST_SUFFIX}")
         for path in sorted(folder.rglob(f"*{MANIFEST_SUFFIX}")):
             # An upload can itself be named like a manifest, and then has a manifest of its own.

@@ -76,17 +76,18 @@ def test_a_folder_comes_back_from_a_bucket(make_server, workdir, minio):
 
 
 def test_each_failure_is_named_and_the_other_files_come_back(server, workdir, vault):
-    put(server, workdir / "letters", {name: name.encode() for name in ("damaged", "missing", "cut", "whole")})
+    put(server, workdir / "letters", {name: name.encode() for name in ("damaged", "missing", "cut", "bare", "whole")})
     for name in "../outside", str(workdir / "absolute"):
         server.cli("put", "letters", workdir / "letters/whole", "--filename", name, "--verified",
                    "--session", workdir / "state", check=0)
     next(vault.glob("*/damaged")).write_bytes(b"DAMAGED")
     next(vault.glob("*/missing")).unlink()
+    next(vault.glob("*/bare.manifest.jsonl")).unlink()
     os.truncate(next(vault.glob("*/cut.manifest.jsonl")), 120)
     code, files, errors = restore(vault, workdir / "restored")
     assert (code, files) == (1, {"whole": b"whole"})
     assert not (workdir / "outside").exists() and not (workdir / "absolute").exists()
-    for reason in "checksum is wrong", "it is missing", "manifest is damaged", "leads out of the folder":
+    for reason in "checksum is wrong", "it is missing", "manifest is damaged", "no manifest", "leads out of the":
         assert reason in errors
 
 

@@ -321,6 +321,8 @@ def test_the_manuals_recipe_expires_only_old_payloads(auditor, workdir):
     payloads = [e["payload"] for e in after if e["source"] in ("before", "crm")]
     assert payloads == [{"n": 0}, *(e["payload"] for e in kept), *[None] * len(expired), {"n": 7}, {"n": 8}]
     assert run(recipe) == after
+    with pytest.raises(subprocess.CalledProcessError):
+        run(recipe.replace("SOURCE=crm", "SOURCE=crn"))
     assert f" {len(expired)} absent" in auditor.check(export(auditor))
     after = run(recipe.replace("--occurred-until", "--until").replace("2 years ago", "2 days"))
     assert [e["payload"] for e in after if e["source"] == "crm"][:4] == [marker["payload"], None, 1234, None]

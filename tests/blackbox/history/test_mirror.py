@@ -88,3 +88,13 @@ def test_large_rows_are_cut_into_batches(mirror):
     result = run(f"CREATE TABLE customers(id, value); INSERT INTO customers VALUES {rows}")
     assert result.returncode == 1 and "left out: ['customer-1']" in result.stderr
     assert [e["record_key"] for e in replay_all(server)] == ["customer-0", "customer-2"]
+
+
+def test_a_mistake_stores_nothing(mirror, workdir):
+    server, run = mirror
+    result = run("CREATE TABLE customers(id, plan); INSERT INTO customers VALUES(3, 'free'), (3, 'pro')")
+    assert "several rows have the record key 'customer-3'" in result.stderr
+    users_database = (workdir / "crm.sqlite").read_bytes()
+    (workdir / "state.sqlite").write_bytes(users_database)
+    assert "has other tables" in run("").stderr
+    assert (workdir / "state.sqlite").read_bytes() == users_database and replay_all(server) == []
