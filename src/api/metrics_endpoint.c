@@ -126,6 +126,27 @@ static void put_problems(struct buf *text)
     }
 }
 
+/* The subjects of these problems are few, and an alert needs to say which job to look at. */
+static void put_backup_problems(struct buf *text)
+{
+    struct problem listed[PROBLEMS_MAX];
+    unsigned count = problem_list(listed);
+
+    buf_put_cstr(text, "# HELP tallyman_backup_problem 1 for each problem of a backup's target.\n"
+                       "# TYPE tallyman_backup_problem gauge\n");
+    for (const struct problem *p = listed; p < listed + count; p++) {
+        if (!slice_starts(slice_cstr(p->kind->code), SLICE("backup_")) || p->subject[0] == '\0') {
+            continue;
+        }
+        buf_printf(text, "tallyman_backup_problem{code=\"%s\",target=\"", p->kind->code);
+        for (const char *c = p->subject; *c != '\0'; c++) {
+            buf_put_cstr(text, strchr("\\\"\n", *c) != nullptr ? "\\" : "");
+            buf_put_char(text, *c == '\n' ? 'n' : *c);
+        }
+        buf_put_cstr(text, "\"} 1\n");
+    }
+}
+
 static void respond(void *ctx, struct http_request *req)
 {
     struct buf text = {0};
@@ -133,6 +154,7 @@ static void respond(void *ctx, struct http_request *req)
     checks_server(ctx);
     metrics_text(&text);
     put_problems(&text);
+    put_backup_problems(&text);
     if (text.failed) {
         http_answer_error(req, ERR_INTERNAL_ERROR, "out of memory for the response",
                           (struct slice){0});

@@ -323,7 +323,8 @@ static bool has_new_loss(struct backup *b)
 {
     struct backup_about last;
     return b->violations.count > b->last.file_violations ||
-           backup_each_entry(b->dir, 0, &last, check_still_held, b, &(struct err){0}) != 0;
+           backup_each_entry(b->dir, b->last.number, &last, check_still_held, b,
+                             &(struct err){0}) != 0;
 }
 
 /* The last intact backup may have the only good copy of a damaged file. A bucket retains it too, as
@@ -340,7 +341,7 @@ static int check_files(struct backup *b, uint64_t marked, struct err *e)
         b->about.losses = b->last.losses + has_new_loss(b);
     }
     if (b->violations.count > 0 && !b->options.staging) {
-        b->about.last_intact = b->last.last_intact != 0 ? b->last.last_intact : b->last.number;
+        b->about.last_intact = b->last.file_violations > 0 ? b->last.last_intact : b->last.number;
     }
     return r;
 }

@@ -21,7 +21,7 @@
 
 #define BACKUP_ROOT_MAX 4096
 #define BACKUP_FULL_MAX (BACKUP_ROOT_MAX + BACKUP_PATH_MAX + 64)
-#define BACKUP_KEEP     7 /* backups that a directory retains, until --keep says otherwise */
+#define BACKUP_KEEP     7 /* the default of --keep; see backup_retention.c */
 #define BACKUP_LOCK     "lock"
 #define BACKUP_HEAD_KEY "head.key"
 #define RESTORE_MARKER  "restoring" /* in a data directory: a restore that has not ended */
@@ -94,7 +94,10 @@ struct backup {
     bool engine_expected;    /* the server runs an engine, which may still be starting */
     struct err engine_error; /* why the engine's data was left out */
     struct err surplus_kept; /* why no older backup was removed to make room */
-    uint64_t removed_early;  /* backups that the default number would have retained */
+    struct err prune_error;  /* why expired backups remain after the commit */
+    uint64_t removed_early;  /* backups that went to make room */
+    bool list_lost;          /* backup.json is damaged or missing, so `last` is an older backup */
+    uint64_t unlisted;       /* the number of the tree that it described, or 0 */
     bool last_is_damaged;    /* a file of the last backup differs from its list */
     bool measuring;          /* backup_measure runs: nothing is written */
     uint64_t measured_bytes;
@@ -102,7 +105,7 @@ struct backup {
 
 /* Makes a backup of data in dir. 0: it is committed, and *b says what is in it; backup_free it in
  * any case. ERR_USAGE: dir cannot be used for it. ERR_LOCKED: another one is being made there.
- * ERR_CORRUPT: the copy, or the last backup, is damaged (e->text). ERR_REFUSED: it would be without
+ * ERR_CORRUPT: the copy is damaged (e->text). ERR_REFUSED: it would be without
  * the engine's data, and the last one, which it would replace, is with it; or it does not continue
  * the last one. ERR_CONNECT, ERR_IO, ERR_NO_SPACE, ERR_NO_MEMORY. After a failure the last backup
  * is as good as before, except that a staging copy may have lost its databases. */
@@ -226,7 +229,8 @@ void backup_add_violation(struct file_violations *found, const char *text);
 /* Fills the position of the new copy. False if its history cannot be shown to continue the previous
  * one; backup_prove then finds the reason. */
 bool backup_extend_position(struct backup *b);
-/* Whether the data directory's history has the previous backup's last event, at the same offset. */
+/* Whether the data directory's history has the previous backup's last event, at the same position.
+ * It reads no file of that backup, which may be damaged. */
 bool backup_history_reaches_last(const struct backup *b);
 /* Compares only sizes, so the padding of a running server's tail can hide a small loss. */
 bool backup_history_is_shorter(const char *data, const char *tree);
@@ -251,6 +255,10 @@ bool backup_lineage_refused(const char *dir, const char *tree, const char *data)
 bool backup_lineage_needs(const char *tree, const char *data, const char *name);
 
 /* ---- backup_verify.c: each returns ERR_CORRUPT for the first violation ---- */
+/* Whether this failure to read a backup's file means that the file is lost, as with a bad sector. */
+bool backup_is_damage(int r, const struct err *e);
+/* Whether a backup can do without this file: it is an upload or one of its records. */
+bool backup_is_dispensable(const char *path);
 /* Verifies the files and contents of a backup (number 0: the latest) and fills *about. */
 int backup_verify(const char *dir, uint64_t number, struct backup_about *about,
                   struct err *e) MUST_CHECK;
@@ -271,6 +279,9 @@ int backup_each_entry(const char *dir, uint64_t number, struct backup_about *abo
 /* The same for a list in memory. */
 int backup_each_listed(struct slice list, struct backup_about *about, backup_entry_fn *fn,
                        void *ctx, struct err *e) MUST_CHECK;
+/* Reads a list as backup_each_entry does. False if it lacks `path` or cannot be read. */
+bool backup_find_entry(const char *dir, uint64_t number, const char *path,
+                       struct backup_about *about, struct backup_entry *out);
 /* The newest retained backup with a number under `below`, or 0. */
 int backup_find_older(const char *dir, uint64_t below, uint64_t *number, struct err *e) MUST_CHECK;
 /* Keeps new backups out of dir until the returned descriptor is closed. Fails with a negative
@@ -278,19 +289,49 @@ int backup_find_older(const char *dir, uint64_t below, uint64_t *number, struct 
 int backup_lock_shared(const char *dir);
 /* Saves the previous list under its number if it is to be retained. The caller syncs b->dir. */
 int backup_retain_last(struct backup *b, struct err *e) MUST_CHECK;
-/* Has the previous backup retained, because the new one does not continue it. */
-void backup_retain_replaced(struct backup *b);
+/* Removes an older backup. */
+int backup_remove_older(const char *dir, uint64_t number, struct err *e) MUST_CHECK;
+/* Removes the backups that `latest` does not retain, and the trees of interrupted runs. It goes on
+ * after a failure. */
+int backup_prune(const char *dir, const struct backup_about *latest, struct err *e) MUST_CHECK;
+
+/* ---- backup_retention.c ---- */
+struct backup_member {
+    uint64_t number;
+    bool complete, last_of_day;
+    bool pinned; /* it stays even if room is short */
+    bool expired;
+    bool chosen; /* by the caller, for removal */
+};
+struct backup_set {
+    struct backup_member *members; /* the latest first; free it, also after a failure */
+    size_t count, capacity;
+};
+/* Lists `latest` and the backups before it, and judges them by latest->keep. */
+int backup_set_read(const char *dir, const struct backup_about *latest, struct backup_set *out,
+                    struct err *e) MUST_CHECK;
+/* The next backup to go when room is short, or nullptr if all are pinned or chosen. */
+struct backup_member *backup_set_least_needed(const struct backup_set *set);
+bool backup_is_complete(const struct backup_about *about);
+/* Whether the list of `latest` names this backup as one to retain. */
+bool backup_is_pinned(const struct backup_about *latest, uint64_t number);
+/* Pins a backup for a week, because the new one may not continue it. */
+void backup_retain_replaced(struct backup *b, uint64_t number);
 /* Whether `older` may hold a file that the next backup reports as lost or damaged. */
 bool backup_precedes_loss(const struct backup_about *older, const struct backup_about *next);
-bool backup_is_expired(const char *dir, const struct backup_about *latest, uint64_t number);
-/* Removes the backups that `latest` does not retain, and the trees of interrupted runs. */
-int backup_prune(const char *dir, const struct backup_about *latest, struct err *e) MUST_CHECK;
+
+/* ---- backup_lost_list.c ---- */
+/* Sets `list_lost`, `unlisted` and the new number. *readable is the newest backup with a list, or 0. */
+int backup_survey_lost_list(struct backup *b, uint64_t *readable, struct err *e) MUST_CHECK;
+/* ERR_REFUSED if `newer` has lost something that the unlisted tree holds. */
+int backup_compare_unlisted(const struct backup *b, const char *newer, bool *count_fell,
+                            struct err *e) MUST_CHECK;
 
 /* ---- backup_surplus.c ---- */
 /* If `keep` was lowered, removes the backups beyond it, unless the source has lost data. */
 int backup_remove_surplus(struct backup *b, struct err *e) MUST_CHECK;
-/* After a run that lacked space: under the default number, removes as few of the oldest backups as
- * let the new one fit, with the same care. Returns how many it removed. */
+/* After a run that lacked space: under the default number, removes as few backups as let the new
+ * one fit, with the same care. Returns how many it removed. */
 uint64_t backup_make_room(struct backup *b);
 uint64_t backup_count(const char *dir, uint64_t latest);
 /* Adds to ERR_NO_SPACE in *e how removing older backups would make room. */
@@ -329,7 +370,10 @@ struct restore_result {
     struct backup_about about;
     uint64_t files, bytes;
     int64_t pending_mutations;
-    uint64_t newest; /* the number of a newer backup at the same place, or 0 */
+    uint64_t damaged;         /* uploads and their records that were not restored */
+    struct buf damaged_paths; /* the first of them, with their NULs; the caller frees it */
+    uint64_t newest; /* the later backup at the same place that decisions were taken from, or 0 */
+    bool newest_is_intact;
     uint64_t newest_started_ms;
     char newest_made_at[TIMEFMT_MS_LEN + 1];
     struct carried carried;
@@ -341,7 +385,7 @@ struct restore_result {
 };
 /* Makes `data` of a backup (number 0: the latest), paused. ERR_USAGE: data exists, or lies in the
  * backup, or the backup is from after undo_from_ms. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged
- * backup; e->text names the file. After another failure the restore may be repeated; until it has
+ * backup, apart from uploads; e->text names the file. After another failure the restore may be repeated; until it has
  * ended no server takes the directory. */
 int restore_run(const char *dir, uint64_t number, const char *data,
                 const struct restore_options *options, struct restore_result *out,
@@ -350,8 +394,10 @@ int restore_run(const char *dir, uint64_t number, const char *data,
 int restore_check_space(const char *data, uint64_t bytes, struct err *e) MUST_CHECK;
 /* A backup that is not a directory. */
 struct restore_source {
+    const char *name;  /* for the status */
     struct slice list; /* backup.json */
-    /* Returns the next bytes of a file, valid until the next call. Files are read in order. */
+    /* Returns the next bytes of a file, valid until the next call. Files are read in order,
+     * and the rest of a damaged one is skipped. */
     int (*read)(void *ctx, const struct backup_entry *file, uint64_t at, struct slice *out,
                 struct err *e);
     /* Adds its own durable files before the restore is committed. */
@@ -359,7 +405,7 @@ struct restore_source {
     void *ctx;
 };
 struct newest_backup;
-int restore_run_from(const struct restore_source *source, const struct newest_backup *newest,
+int restore_run_from(const struct restore_source *source, struct newest_backup *newest,
                      const char *data, const struct restore_options *options,
                      struct restore_result *out, struct err *e) MUST_CHECK;
 /* Copies one file or directory of a backup to `path`, and checks its SHA-256. It reads `tree` if

@@ -149,9 +149,6 @@ static bool keep(struct backup *b, const char *old_path, const char *path,
         b->last_is_damaged = true;
         return false;
     }
-    if (b->measuring) {
-        return true;
-    }
     if (b->options.quick) {
         return os_link(from, to) == 0;
     }
@@ -163,7 +160,7 @@ static bool keep(struct backup *b, const char *old_path, const char *path,
                  memcmp(digest, known->sha256, sizeof digest) == 0;
     (void)os_close(fd);
     b->last_is_damaged |= !sound;
-    return sound && os_link(from, to) == 0;
+    return sound && (b->measuring || os_link(from, to) == 0);
 }
 
 static bool is_same_file(const char *root, const char *path, const struct os_stat *st)

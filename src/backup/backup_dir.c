@@ -220,31 +220,11 @@ static int is_later_tree(void *ctx, const char *name)
 
 /* An interrupted first run leaves tree 1 with the temporary list. Any other tree with data is a
  * backup whose list was lost, and must not be removed as a leftover. */
-static int check_first_run(struct backup *b, struct err *e)
+static bool has_lost_its_list(const struct backup *b)
 {
-    if (os_list(b->dir, is_later_tree, NULL) > 0 ||
-        (backup_exists(b->dir, "tree-000001/" BACKUP_HEAD_KEY, e) == 1 &&
-         backup_exists(b->dir, LIST_TEMP, e) != 1)) {
-        return err_set(e, ERR_CORRUPT,
-                       "%.150s holds a backup whose " BACKUP_LIST
-                       " is missing: use another directory, or empty this one",
-                       b->dir);
-    }
-    return 0;
-}
-
-static int read_last(struct backup *b, struct err *e)
-{
-    int r = backup_each_entry(b->dir, 0, &b->last, add_known, b, e);
-    if (r == ERR_NOT_FOUND) {
-        return check_first_run(b, e);
-    }
-    if (r == 0 && b->known_count > 1) {
-        qsort(b->known, b->known_count, sizeof *b->known, known_cmp);
-    }
-    backup_sort_part_files(b);
-    (void)snprintf(b->old_tree, sizeof b->old_tree, "%s/%s", b->dir, b->last.tree);
-    return r;
+    return os_list(b->dir, is_later_tree, NULL) > 0 ||
+           (backup_exists(b->dir, "tree-000001/" BACKUP_HEAD_KEY, NULL) == 1 &&
+            backup_exists(b->dir, LIST_TEMP, NULL) != 1);
 }
 
 /* Without its list, a staging copy cannot show whether data was lost, so the operator decides. */
@@ -256,11 +236,47 @@ static int explain_damaged_list(const struct backup *b, struct err *e)
                    b->dir);
 }
 
+static int read_older(struct backup *b, struct err *e)
+{
+    uint64_t number = 0;
+    int r = backup_survey_lost_list(b, &number, e);
+    b->last = (struct backup_about){};
+    b->known_count = b->part_count = 0;
+    return r != 0 || number == 0 ? r : backup_each_entry(b->dir, number, &b->last, add_known, b, e);
+}
+
+/* Also sets the number of the new backup. */
+static int read_last(struct backup *b, struct err *e)
+{
+    int r = backup_each_entry(b->dir, 0, &b->last, add_known, b, e);
+    b->about.number = b->last.number + 1;
+    if (r == ERR_NOT_FOUND && !has_lost_its_list(b)) {
+        return 0;
+    }
+    if (r == ERR_NOT_FOUND || backup_is_damage(r, e)) {
+        r = b->options.staging ? explain_damaged_list(b, e) : read_older(b, e);
+    }
+    if (r != 0 || b->last.number == 0) {
+        return r;
+    }
+    if (b->known_count > 1) {
+        qsort(b->known, b->known_count, sizeof *b->known, known_cmp);
+    }
+    backup_sort_part_files(b);
+    (void)snprintf(b->old_tree, sizeof b->old_tree, "%s/%s", b->dir, b->last.tree);
+    return 0;
+}
+
+/* What cannot be removed stops the run only if it is in the way. The commit tries again. */
+static int remove_leftovers(struct backup *b, struct err *e)
+{
+    int r = b->list_lost ? 0 : backup_prune(b->dir, &b->last, e);
+    return b->options.staging || backup_exists(b->dir, b->about.tree, NULL) != 0 ? r : 0;
+}
+
 int backup_make_tree(struct backup *b, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
-    (void)snprintf(b->about.tree, sizeof b->about.tree, "tree-%06llu",
-                   (unsigned long long)b->about.number);
     (void)snprintf(b->tree, sizeof b->tree, "%s/%s", b->dir, b->about.tree);
     int r = os_mkdir(b->tree, 0700);
     if (r < 0) {
@@ -281,12 +297,12 @@ int backup_begin(struct backup *b, const char *dir, struct err *e)
     }
     if (r == 0) {
         r = read_last(b, e);
-        r = r == ERR_CORRUPT && b->options.staging ? explain_damaged_list(b, e) : r;
     }
     if (r == 0) {
-        r = backup_prune(b->dir, &b->last, e);
+        (void)snprintf(b->about.tree, sizeof b->about.tree, "tree-%06llu",
+                       (unsigned long long)b->about.number);
+        r = remove_leftovers(b, e);
     }
-    b->about.number = b->last.number + 1;
     b->about.keep = b->options.keep != 0 ? b->options.keep : b->last.keep;
     if (b->about.keep == 0 && !b->options.staging) {
         b->about.keep = BACKUP_KEEP;
@@ -295,6 +311,9 @@ int backup_begin(struct backup *b, const char *dir, struct err *e)
         b->about.replaced_ms = b->last.replaced_ms;
         b->about.replaced_first = b->last.replaced_first;
         b->about.replaced_last = b->last.replaced_last;
+    }
+    if (b->unlisted != 0) {
+        backup_retain_replaced(b, b->unlisted);
     }
     return r;
 }
@@ -361,9 +380,9 @@ int backup_commit(struct backup *b, struct err *e)
     }
     if (r == 0) {
         /* It is made; what cannot be removed now the next run removes. */
-        struct err left = {0};
-        if (backup_prune(b->dir, &b->about, &left) != 0) {
-            output_error("backup", "cannot remove the older backup: %s", left.text);
+        b->prune_error.code = backup_prune(b->dir, &b->about, &b->prune_error);
+        if (b->prune_error.code != 0) {
+            output_error("backup", "cannot remove the older backup: %s", b->prune_error.text);
         }
     }
     return r;

@@ -15,7 +15,7 @@ struct extension {
     struct backup_about *about; /* starts at the previous position */
     uint64_t known_bytes;       /* of the previous backup's history */
     uint64_t bytes;             /* of the files visited so far */
-    bool only_known;            /* later events are not read */
+    uint64_t events;            /* that a search has passed */
 };
 
 typedef int visit_fn(struct extension *x, const char *path, uint64_t bytes, struct err *e);
@@ -110,7 +110,7 @@ static int extend(struct extension *x, const char *path, uint64_t bytes, struct 
     struct scan s;
 
     x->bytes += bytes;
-    if (known > bytes || bytes == 0 || (known == 0 && x->only_known)) {
+    if (known > bytes || bytes == 0) {
         return 0;
     }
     int r = bytes_file_open(path, 0, &file, e);
@@ -120,7 +120,7 @@ static int extend(struct extension *x, const char *path, uint64_t bytes, struct 
     scan_start_file(&s, file, bytes, known > 0 || about->empty ? NULL : &about->last_id,
                     about->head);
     r = known > 0 ? skip_known(&s, known, &about->last_id, e) : 0;
-    r = r != 0 || x->only_known ? r : verify_new(&s, about, e);
+    r = r != 0 ? r : verify_new(&s, about, e);
     scan_stop(&s);
     bytes_file_close(file);
     return r;
@@ -139,14 +139,39 @@ bool backup_extend_position(struct backup *b)
            visit_history(b->tree, extend, &x, &ignored) == 0 && x.bytes >= x.known_bytes;
 }
 
+/* Reads on until x->about's last event is due, which must then have its ID. */
+static int search(struct extension *x, const char *path, uint64_t bytes, struct err *e)
+{
+    struct scan_batch batch = {};
+    struct bytes_file *file;
+    struct scan s;
+
+    if (x->events >= x->about->events || bytes == 0) {
+        return 0;
+    }
+    int r = bytes_file_open(path, 0, &file, e);
+    if (r != 0) {
+        return r;
+    }
+    scan_start_file(&s, file, bytes, nullptr, x->about->head);
+    s.framing_only = true;
+    while (x->events < x->about->events && (r = scan_next(&s, &batch, nullptr, nullptr, e)) == 1) {
+        x->events += batch.events;
+    }
+    scan_stop(&s);
+    bytes_file_close(file);
+    if (r != 1) {
+        return r;
+    }
+    return uuid_cmp(&batch.last_id, &x->about->last_id) == 0 ? 0 : ERR_CORRUPT;
+}
+
 bool backup_history_reaches_last(const struct backup *b)
 {
     struct backup_about last = b->last;
-    struct extension x = {.about = &last, .only_known = true};
-    struct err ignored;
+    struct extension x = {.about = &last};
 
-    return visit_history(b->old_tree, measure, &x, &ignored) == 0 &&
-           visit_history(b->data, extend, &x, &ignored) == 0 && x.bytes >= x.known_bytes;
+    return visit_history(b->data, search, &x, &(struct err){}) == 0 && x.events == last.events;
 }
 
 bool backup_history_is_shorter(const char *data, const char *tree)

@@ -15,6 +15,7 @@
 #include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "backup/backup.h"
 #include "backup/checked_file.h"
@@ -34,6 +35,8 @@
 
 struct comparison {
     const char *dir, *old_tree;
+    uint64_t number;      /* of that tree; 0: the latest */
+    uint64_t replaced;    /* backups up to this one may be of another line */
     struct slice named;   /* the damage to files that this run has reported */
     const char *newer;    /* the new copy, or the data directory */
     struct ledger ledger; /* of that */
@@ -41,7 +44,8 @@ struct comparison {
     bool had_projects;
     bool other_key;
     bool count_fell;
-    bool repaired; /* all lost events were recovered, perhaps into a new table */
+    bool copy_damaged; /* the database that was compared last */
+    bool repaired;     /* all lost events were recovered, perhaps into a new table */
 };
 
 /* Files that stay for the life of an instance; a receipt may move into the ledger.
@@ -67,18 +71,21 @@ static int compare_with_record(const char *tree, const char *newer, bool *used, 
     return r;
 }
 
-static int compare_with_copy(struct comparison *c, const struct backup_entry *entry, struct err *e)
+/* Sets `copy_damaged`, which is no error. */
+static int compare_with_copy(struct comparison *c, const char *tree,
+                             const struct backup_entry *entry, struct err *e)
 {
     char older[BACKUP_FULL_MAX];
     char newer[BACKUP_FULL_MAX];
     struct buf record = {0};
-    int r = backup_join(older, c->old_tree, STORE_FILE, e);
+    struct err why = {};
+    int r = backup_join(older, tree, STORE_FILE, e);
     r = r != 0 ? r : backup_join(newer, c->newer, STORE_FILE, e);
     r = r != 0 ? r : store_read_lineage(older, &record, e);
     r = r != 0 ? r : store_check_lineage(buf_slice(&record), newer, &c->had_projects, e);
     buf_free(&record);
-    /* A damaged copy proves nothing, and must not prevent the backup that replaces it. */
-    if (r != 0 && backup_verify_file(c->old_tree, entry, NULL) == ERR_CORRUPT) {
+    c->copy_damaged = r != 0 && backup_is_damage(backup_verify_file(tree, entry, &why), &why);
+    if (c->copy_damaged) {
         output_error("backup", "%s is damaged and was not compared with the new copy", older);
         c->had_projects = true;
         return 0;
@@ -86,10 +93,31 @@ static int compare_with_copy(struct comparison *c, const struct backup_entry *en
     return r;
 }
 
+/* A damaged copy proves nothing, and must not prevent the backup that replaces it. But a loss must
+ * not cost the intact ones before it, so the newest of those is compared instead. */
+static int compare_with_copies(struct comparison *c, const struct backup_entry *entry,
+                               struct err *e)
+{
+    char tree[BACKUP_FULL_MAX];
+    struct backup_entry older;
+    struct backup_about about;
+    uint64_t number = c->number, replaced = c->replaced;
+    int r = compare_with_copy(c, c->old_tree, entry, e);
+    while (r == 0 && c->copy_damaged && (r = backup_find_older(c->dir, number, &number, e)) == 0 &&
+           number > replaced) {
+        if (backup_find_entry(c->dir, number, STORE_FILE, &about, &older)) {
+            replaced = MAX(replaced, about.replaced_last);
+            r = backup_join(tree, c->dir, about.tree, e);
+            r = r != 0 ? r : compare_with_copy(c, tree, &older, e);
+        }
+    }
+    return r;
+}
+
 static int compare_database(struct comparison *c, const struct backup_entry *entry, struct err *e)
 {
     int r = compare_with_record(c->old_tree, c->newer, &c->had_projects, e);
-    r = r == ERR_NOT_FOUND && !c->needs_record ? compare_with_copy(c, entry, e) : r;
+    r = r == ERR_NOT_FOUND && !c->needs_record ? compare_with_copies(c, entry, e) : r;
     c->count_fell = r == ERR_REFUSED;
     return r == ERR_CONFLICT ? (e->code = ERR_REFUSED) : r;
 }
@@ -145,9 +173,16 @@ static int compare_entry(void *ctx, const struct backup_entry *entry, struct err
 /* The number of such repairs since the previous backup, or an error. */
 static int count_new_repairs(const struct comparison *c, const char *word, struct err *e)
 {
+    struct backup_entry listed;
+    struct backup_about about;
     int before = inventory_count_repairs(c->old_tree, word, e);
     int now = before < 0 ? before : inventory_count_repairs(c->newer, word, e);
-    return now < 0 ? now : now > before ? now - before : 0;
+    int added = now < 0 ? now : now > before ? now - before : 0;
+    /* If the file is as the list says, only the backup's copy has changed. */
+    return added != 0 && backup_find_entry(c->dir, c->number, REPAIRS_FILE, &about, &listed) &&
+                   backup_verify_file(c->newer, &listed, NULL) == 0
+               ? 0
+               : added;
 }
 
 static int compare_files(struct comparison *c, struct err *e)
@@ -159,7 +194,7 @@ static int compare_files(struct comparison *c, struct err *e)
     }
     r = r < 0 ? r : count_new_repairs(c, REPAIR_RECOVERED, e);
     c->repaired = r > 0;
-    r = r < 0 ? r : backup_each_entry(c->dir, 0, &last, compare_entry, c, e);
+    r = r < 0 ? r : backup_each_entry(c->dir, c->number, &last, compare_entry, c, e);
     ledger_close(&c->ledger);
     if (r == 0 && c->other_key && (c->had_projects || last.events > 0)) {
         return err_set(e, ERR_REFUSED, BACKUP_HEAD_KEY " is missing or different");
@@ -187,6 +222,8 @@ static int compare(struct backup *b, const char *newer, bool history_continues, 
 {
     struct comparison c = {.dir = b->dir,
                            .old_tree = b->old_tree,
+                           .number = b->last.number,
+                           .replaced = b->last.replaced_last,
                            .named = buf_slice(&b->violations.text),
                            .newer = newer,
                            .ledger = {.data = newer},
@@ -200,7 +237,8 @@ static int compare(struct backup *b, const char *newer, bool history_continues, 
                              (unsigned long long)b->last.events)
                    : err_set(e, ERR_REFUSED, "it has a different history");
     }
-    int r = compare_files(&c, e);
+    int r = b->unlisted != 0 ? backup_compare_unlisted(b, newer, &c.count_fell, e) : 0;
+    r = r != 0 || (b->list_lost && b->last.number == 0) ? r : compare_files(&c, e);
     if (c.count_fell && !b->options.replace) {
         mark_refused(marks, mark);
     }
@@ -225,17 +263,17 @@ void backup_remove_mark(const struct backup *b)
 {
     char mark[MARK_BYTES];
     const char *marks = name_mark(b, mark);
-    if (b->last.number != 0 && !os_is_missing(marks, mark)) {
+    if ((b->last.number != 0 || b->list_lost) && !os_is_missing(marks, mark)) {
         (void)!os_remove_in(marks, mark, &(struct err){0}); /* it names no latest backup now */
     }
 }
 
 int backup_check_lineage(struct backup *b, bool history_continues, struct err *e)
 {
-    int r = b->last.number == 0 ? 0 : compare(b, b->tree, history_continues, e);
+    int r = b->last.number == 0 && b->unlisted == 0 ? 0 : compare(b, b->tree, history_continues, e);
     if (b->options.replace) {
         if (r != 0 || b->options.staging) {
-            backup_retain_replaced(b);
+            backup_retain_replaced(b, b->last.number);
         }
         return 0;
     }
@@ -245,10 +283,12 @@ int backup_check_lineage(struct backup *b, bool history_continues, struct err *e
         if (b->options.staging) {
             mark_refused(b->old_tree, REFUSED_FILE);
         }
-        return err_set(e, r,
-                       "the data directory does not continue backup %llu of %s: %.110s. The backup "
-                       "is unchanged. Restore it, use another backup directory, or pass --replace",
-                       (unsigned long long)b->last.number, b->last.made_at, why.text);
+        return err_set(
+            e, r,
+            "the data directory does not continue backup %llu%s%s: %.110s. The backup "
+            "is unchanged. Restore it, use another backup directory, or pass --replace",
+            (unsigned long long)MAX(b->last.number, b->unlisted), b->unlisted != 0 ? "" : " of ",
+            b->unlisted != 0 ? ", whose list is damaged or missing" : b->last.made_at, why.text);
     }
     return r;
 }

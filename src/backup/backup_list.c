@@ -345,7 +345,11 @@ static int check_list(struct backup_reader *r, uint64_t size, struct backup_abou
                       struct err *e)
 {
     int code = check_first(r, size, e);
-    code = code != 0 ? code : check_seal(r, size, e);
+    if (code == 0 ||
+        code == ERR_UNSUPPORTED) { /* every version has the seal, and damage breaks it */
+        int sealed = check_seal(r, size, e);
+        code = sealed != 0 ? sealed : code;
+    }
     return code != 0 ? code : read_about(r, size, about, e);
 }
 

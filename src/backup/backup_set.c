@@ -1,4 +1,4 @@
-/* backup_set: the backups that one directory retains.
+/* backup_set: finds, saves and removes the backups of one directory.
  *
  * backup.json lists the latest backup, and backup-NNNNNN.json lists an older one. A tree without a
  * list is a leftover. A list is saved under its number before backup.json is replaced, and removed
@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "backup/backup.h"
+#include "os/file.h"
 #include "os/os.h"
 
 #define LIST_NAME_MAX 40
@@ -37,26 +38,42 @@ static int open_list(const char *dir, uint64_t number, struct backup_reader *rea
     return r == 0 ? backup_reader_open(reader, path, about, e) : r;
 }
 
-static int find_list(const char *dir, uint64_t number, struct backup_reader *reader,
-                     struct backup_about *about, struct err *e)
+static int open_latest(const char *dir, struct backup_reader *reader, struct backup_about *about,
+                       struct err *e)
 {
-    int r = open_list(dir, number, reader, about, e);
+    uint64_t older = 0;
+    int r = open_list(dir, 0, reader, about, e);
     if (r != ERR_NOT_FOUND) {
         return r;
     }
-    r = open_list(dir, 0, reader, about, e);
-    if (r == ERR_NOT_FOUND) {
-        return err_set(e, r,
-                       "%.200s has no %s: it is not a backup, or the backup never finished. "
-                       "Give the directory that you gave to `tallyman backup`",
-                       dir, BACKUP_LIST);
+    if (backup_find_older(dir, UINT64_MAX, &older, &(struct err){}) == 0 && older != 0) {
+        return err_set(e, ERR_CORRUPT, BACKUP_LIST " is missing");
     }
+    return err_set(e, r,
+                   "%.200s has no %s: it is not a backup, or the backup never finished. "
+                   "Give the directory that you gave to `tallyman backup`",
+                   dir, BACKUP_LIST);
+}
+
+/* A run that failed just before its commit leaves the latest list under its number too. */
+static int find_list(const char *dir, uint64_t number, struct backup_reader *reader,
+                     struct backup_about *about, struct err *e)
+{
+    int saved = number == 0 ? ERR_NOT_FOUND : open_list(dir, number, reader, about, e);
+    if (saved == 0) {
+        return 0;
+    }
+    int r = open_latest(dir, reader, about, saved == ERR_NOT_FOUND ? e : &(struct err){});
     if (r == 0 && number != 0 && about->number != number) {
+        uint64_t latest = about->number;
         backup_reader_close(reader);
-        return err_set(e, ERR_NOT_FOUND, "%.200s has no backup %llu; the latest is %llu", dir,
-                       (unsigned long long)number, (unsigned long long)about->number);
+        *about = (struct backup_about){};
+        r = saved != ERR_NOT_FOUND
+                ? saved
+                : err_set(e, saved, "%.200s has no backup %llu; the latest is %llu", dir,
+                          (unsigned long long)number, (unsigned long long)latest);
     }
-    return r;
+    return r == 0 || saved == ERR_NOT_FOUND ? r : saved;
 }
 
 /* Closes the reader. */
@@ -90,6 +107,29 @@ int backup_each_listed(struct slice list, struct backup_about *about, backup_ent
     struct backup_reader reader;
     int r = backup_reader_open_text(&reader, list, about, e);
     return r != 0 ? r : visit_entries(&reader, fn, ctx, e);
+}
+
+struct wanted {
+    const char *path;
+    struct backup_entry *out;
+};
+
+static int stop_at_path(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    const struct wanted *w = ctx;
+    (void)e;
+    if (strcmp(entry->path, w->path) != 0) {
+        return 0;
+    }
+    *w->out = *entry;
+    return 1;
+}
+
+bool backup_find_entry(const char *dir, uint64_t number, const char *path,
+                       struct backup_about *about, struct backup_entry *out)
+{
+    struct wanted w = {path, out};
+    return backup_each_entry(dir, number, about, stop_at_path, &w, &(struct err){}) == 1;
 }
 
 struct search {
@@ -132,46 +172,19 @@ static int copy_entry(void *ctx, const struct backup_entry *entry, struct err *e
     return 0;
 }
 
-void backup_retain_replaced(struct backup *b)
+/* A tree needs a list to stay. The damaged one may still help to restore it by hand. */
+static int retain_unlisted(const struct backup *b, struct err *e)
 {
-    struct backup_about *a = &b->about;
-
-    a->replaced_ms = os_clock_real_ms();
-    a->replaced_first = a->replaced_first != 0 ? a->replaced_first : b->last.number;
-    a->replaced_last = b->last.number;
-}
-
-bool backup_precedes_loss(const struct backup_about *older, const struct backup_about *next)
-{
-    return next->file_violations > older->file_violations ||
-           (next->file_violations > 0 && next->losses != older->losses);
-}
-
-/* True also if a list cannot be read. */
-static bool may_hold_lost_file(const char *dir, const struct backup_about *latest, uint64_t number)
-{
-    struct backup_about older = {0}, next = *latest;
-    struct err e;
-    if (latest->file_violations == 0 || number < latest->last_intact) {
-        return false;
+    char from[BACKUP_FULL_MAX];
+    char path[BACKUP_FULL_MAX];
+    int r = list_path(from, b->dir, 0, e);
+    r = r == 0 ? list_path(path, b->dir, b->unlisted, e) : r;
+    if (r != 0 || os_link(from, path) == 0) {
+        return r;
     }
-    uint64_t following = latest->number, found = following;
-    int r = backup_each_entry(dir, number, &older, NULL, NULL, &e);
-    while (r == 0 && found > number) {
-        following = found;
-        r = backup_find_older(dir, following, &found, &e);
-    }
-    if (r == 0 && following != latest->number) {
-        r = backup_each_entry(dir, following, &next, NULL, NULL, &e);
-    }
-    return r != 0 || backup_precedes_loss(&older, &next);
-}
-
-static bool is_retained(const struct backup_about *latest, uint64_t number)
-{
-    return number >= latest->number || latest->number - number < latest->keep ||
-           number == latest->last_intact ||
-           (number >= latest->replaced_first && number <= latest->replaced_last);
+    int fd = os_open(path, O_WRONLY | O_CREAT, 0600);
+    r = fd < 0 ? fd : os_close(fd);
+    return r < 0 ? err_os(e, r, "create", path) : 0;
 }
 
 /* The list is copied because some file systems have no hard links. Until the rename the copy lies
@@ -183,7 +196,11 @@ int backup_retain_last(struct backup *b, struct err *e)
     struct backup_writer writer = {.fd = -1};
     struct backup_about last;
     bool precedes_loss = !b->options.staging && backup_precedes_loss(&b->last, &b->about);
-    if (b->last.number == 0 || !(precedes_loss || is_retained(&b->about, b->last.number))) {
+    if (b->list_lost) {
+        return b->unlisted != 0 ? retain_unlisted(b, e) : 0;
+    }
+    if (b->last.number == 0 ||
+        !(b->about.keep > 1 || precedes_loss || backup_is_pinned(&b->about, b->last.number))) {
         return 0;
     }
     int r = backup_join(temp, b->tree, BACKUP_LIST, e);
@@ -199,57 +216,56 @@ int backup_retain_last(struct backup *b, struct err *e)
     return r < 0 ? err_os(e, r, "create", path) : 0;
 }
 
-bool backup_is_expired(const char *dir, const struct backup_about *latest, uint64_t number)
+int backup_remove_older(const char *dir, uint64_t number, struct err *e)
 {
-    return !is_retained(latest, number) && !may_hold_lost_file(dir, latest, number);
+    char path[BACKUP_FULL_MAX];
+    int r = list_path(path, dir, number, e);
+    if (r != 0) {
+        return r;
+    }
+    r = os_unlink(path);
+    r = r == 0 || r == -ENOENT ? os_sync_dir(dir) : r;
+    if (r < 0) {
+        return err_os(e, r, "remove", path);
+    }
+    (void)snprintf(path, sizeof path, "%s/tree-%06llu", dir, (unsigned long long)number);
+    return backup_remove(path, e);
 }
 
 struct pruning {
     const char *dir;
     const struct backup_about *latest;
+    int code; /* of the last failure */
     struct err *e;
 };
 
-static int remove_expired_list(void *ctx, const char *name)
-{
-    const struct pruning *p = ctx;
-    char path[BACKUP_FULL_MAX];
-    uint64_t number = backup_number_in(name, "backup-", ".json");
-    if (number == 0 || !backup_is_expired(p->dir, p->latest, number)) {
-        return 0;
-    }
-    if (backup_join(path, p->dir, name, p->e) != 0) {
-        return 1;
-    }
-    int r = os_unlink(path);
-    r = r == 0 ? os_sync_dir(p->dir) : r;
-    return r < 0 && err_os(p->e, r, "remove", path) != 0;
-}
-
 static int remove_unlisted_tree(void *ctx, const char *name)
 {
-    const struct pruning *p = ctx;
+    struct pruning *p = ctx;
     char path[BACKUP_FULL_MAX];
-    struct os_stat st;
     uint64_t number = backup_number_in(name, "tree-", "");
     if (number == 0 || strcmp(name, p->latest->tree) == 0) {
         return 0;
     }
-    if (list_path(path, p->dir, number, p->e) != 0) {
-        return 1;
+    int r = list_path(path, p->dir, number, p->e);
+    if (r == 0 && path_is_missing(path)) {
+        r = backup_join(path, p->dir, name, p->e);
+        r = r != 0 ? r : backup_remove(path, p->e);
     }
-    if (os_stat(path, &st) != -ENOENT) {
-        return 0;
-    }
-    return backup_join(path, p->dir, name, p->e) != 0 || backup_remove(path, p->e) != 0;
+    p->code = r != 0 ? r : p->code;
+    return 0;
 }
 
 int backup_prune(const char *dir, const struct backup_about *latest, struct err *e)
 {
+    struct backup_set set;
     struct pruning p = {.dir = dir, .latest = latest, .e = e};
-    int r = os_list(dir, remove_expired_list, &p);
-    if (r == 0) {
-        r = os_list(dir, remove_unlisted_tree, &p);
+    p.code = backup_set_read(dir, latest, &set, e);
+    for (size_t i = set.count; i-- > 0;) {
+        int r = set.members[i].expired ? backup_remove_older(dir, set.members[i].number, e) : 0;
+        p.code = r != 0 ? r : p.code;
     }
-    return r < 0 ? err_os(e, r, "list", dir) : r > 0 ? e->code : 0;
+    free(set.members);
+    int r = os_list(dir, remove_unlisted_tree, &p);
+    return r < 0 ? err_os(e, r, "list", dir) : p.code;
 }

@@ -3,37 +3,67 @@
  * makes room too, if that lets it fit.
  *
  * Nothing goes while the data directory may have lost what those backups hold. The latest backup
- * stays, and so does the latest one that is whole and has the files that its list names. */
+ * stays, and so does the latest of those in the best condition. */
 #include <inttypes.h>
+#include <stdlib.h>
 #include <sys/param.h>
 
 #include "backup/backup.h"
 #include "backup/data_loss.h"
 
-static int verify_entry(void *tree, const struct backup_entry *entry, struct err *e)
+enum condition : unsigned char { UNUSABLE, LACKS_EVENTS, LACKS_FILES, INTACT };
+
+struct inspection {
+    char tree[BACKUP_FULL_MAX];
+    enum condition condition;
+};
+
+static int inspect_entry(void *ctx, const struct backup_entry *entry, struct err *e)
 {
-    return entry->directory ? 0 : backup_verify_file(tree, entry, e);
+    struct inspection *x = ctx;
+
+    if (!backup_is_dispensable(entry->path)) {
+        return backup_verify_file(x->tree, entry, e);
+    }
+    if (x->condition == INTACT && backup_verify_file(x->tree, entry, e) != 0) {
+        x->condition = LACKS_FILES;
+    }
+    return 0;
 }
 
-static bool is_intact(const char *dir, uint64_t number)
+static enum condition inspect(const char *dir, uint64_t number)
 {
-    char tree[BACKUP_FULL_MAX];
+    struct inspection x;
     struct backup_about about;
     struct err e;
 
-    return backup_each_entry(dir, number, &about, NULL, NULL, &e) == 0 &&
-           about.file_violations == 0 && backup_join(tree, dir, about.tree, &e) == 0 &&
-           backup_each_entry(dir, number, &about, verify_entry, tree, &e) == 0;
+    if (backup_each_entry(dir, number, &about, NULL, NULL, &e) != 0 ||
+        backup_join(x.tree, dir, about.tree, &e) != 0) {
+        return UNUSABLE;
+    }
+    x.condition = strcmp(about.engine, "left_out") == 0 ? LACKS_EVENTS
+                  : about.file_violations > 0           ? LACKS_FILES
+                                                        : INTACT;
+    return backup_each_entry(dir, number, &about, inspect_entry, &x, &e) == 0 ? x.condition
+                                                                              : UNUSABLE;
 }
 
-static int find_intact(const struct backup *b, uint64_t *number, struct err *e)
+static enum condition pin_best(const char *dir, const struct backup_set *set)
 {
-    int r = 0;
+    struct backup_member *best = set->members;
+    enum condition found = UNUSABLE;
 
-    for (*number = b->last.number; r == 0 && *number != 0 && !is_intact(b->dir, *number);) {
-        r = backup_find_older(b->dir, *number, number, e);
+    for (size_t i = 0; i < set->count && found != INTACT; i++) {
+        enum condition condition = inspect(dir, set->members[i].number);
+
+        if (condition > found) {
+            found = condition;
+            best = &set->members[i];
+        }
     }
-    return r == 0 && *number == 0 ? err_set(e, ERR_CORRUPT, "none of them is intact") : r;
+    best->pinned = true;
+    best->expired = false;
+    return found;
 }
 
 static int check_for_loss(struct backup *b, struct err *e)
@@ -45,40 +75,41 @@ static int check_for_loss(struct backup *b, struct err *e)
     return r != 0 || b->options.replace ? r : backup_check_source(b, e);
 }
 
-/* Sets *retained to what must always stay. If false, b->surplus_kept says why all must. */
-static bool may_remove(struct backup *b, struct backup_about *retained)
+/* If false, b->surplus_kept says why all must stay. */
+static bool may_remove(struct backup *b)
 {
     struct err why = {};
-    uint64_t intact = 0;
 
-    if (check_for_loss(b, &why) != 0 || find_intact(b, &intact, &why) != 0) {
+    if (check_for_loss(b, &why) != 0) {
         b->surplus_kept = why;
         return false;
-    }
-    *retained = b->last;
-    if (intact != b->last.number) {
-        retained->last_intact = intact;
     }
     return true;
 }
 
 int backup_remove_surplus(struct backup *b, struct err *e)
 {
-    struct backup_about retained;
-    uint64_t keep = b->options.keep, surplus = 0;
+    struct backup_about retained = b->last;
+    struct backup_set set;
+    bool any = false;
 
-    if (keep == 0 || keep >= b->last.keep || keep >= b->last.number) {
+    if (b->options.keep == 0 || b->options.keep >= b->last.keep) {
         return 0;
     }
-    int r = backup_find_older(b->dir, b->last.number - keep + 1, &surplus, e);
-    if (r != 0 || surplus == 0) {
-        return r;
+    retained.keep = b->options.keep;
+    int r = backup_set_read(b->dir, &retained, &set, e);
+    for (size_t i = 0; i < set.count; i++) {
+        any |= set.members[i].expired;
     }
-    if (!may_remove(b, &retained)) {
-        return 0; /* the run goes on, and its own checks decide */
+    /* Otherwise the run goes on, and its own checks decide. */
+    if (any && may_remove(b)) {
+        (void)pin_best(b->dir, &set);
+        for (size_t i = set.count; r == 0 && i-- > 0;) {
+            r = set.members[i].expired ? backup_remove_older(b->dir, set.members[i].number, e) : 0;
+        }
     }
-    retained.keep = keep;
-    return backup_prune(b->dir, &retained, e);
+    free(set.members);
+    return r;
 }
 
 uint64_t backup_count(const char *dir, uint64_t latest)
@@ -91,20 +122,19 @@ uint64_t backup_count(const char *dir, uint64_t latest)
     return count;
 }
 
-/* Lowers retained->keep until `missing_bytes` would be freed. */
-static int choose_keep(const struct backup *b, uint64_t missing_bytes,
-                       struct backup_about *retained, struct err *e)
+/* Chooses backups until `missing_bytes` would be freed, and leaves at least `least_count`. */
+static int choose(const struct backup *b, uint64_t missing_bytes, uint64_t least_count,
+                  const struct backup_set *set, struct err *e)
 {
     struct backup_freed freed = {};
+    struct backup_member *m;
     int r = 0;
 
-    retained->keep = MIN(BACKUP_KEEP, b->last.number);
-    while (r == 0 && freed.bytes < missing_bytes && retained->keep > 1) {
-        uint64_t number = b->last.number - --retained->keep;
-
-        if (backup_is_expired(b->dir, retained, number)) {
-            r = backup_add_freed(b, number, &freed, e);
-        }
+    for (uint64_t left = set->count; r == 0 && freed.bytes < missing_bytes && left > least_count &&
+                                     (m = backup_set_least_needed(set)) != nullptr;
+         left--) {
+        m->chosen = true;
+        r = backup_add_freed(b, m->number, &freed, e);
     }
     buf_free(&freed.shared);
     if (r == 0 && freed.bytes < missing_bytes) {
@@ -115,28 +145,48 @@ static int choose_keep(const struct backup *b, uint64_t missing_bytes,
     return r;
 }
 
+static int remove_chosen(const char *dir, const struct backup_set *set, struct err *e)
+{
+    int code = 0;
+
+    for (size_t i = set->count; i-- > 0;) {
+        int r = set->members[i].chosen ? backup_remove_older(dir, set->members[i].number, e) : 0;
+
+        code = r != 0 ? r : code;
+    }
+    return code;
+}
+
 uint64_t backup_make_room(struct backup *b)
 {
-    struct backup_about retained;
+    struct backup_about retained = b->last;
+    struct backup_set set;
     struct err why = {};
     uint64_t missing_bytes = 0, count = backup_count(b->dir, b->last.number);
+    uint64_t least_count = MAX(b->options.keep, 1); /* --keep 7 asks for at least seven */
 
-    if (b->options.staging || b->options.keep != 0 || b->about.keep != BACKUP_KEEP || count < 2 ||
-        b->data_disk_full || b->named) {
+    if (b->options.staging || b->about.keep != BACKUP_KEEP ||
+        count + (b->unlisted != 0) <= least_count || b->data_disk_full || b->named) {
         return 0;
     }
     b->tree[0] = '\0'; /* it has been removed */
-    if (!may_remove(b, &retained)) {
-        return 0;
+    retained.keep = BACKUP_KEEP;
+    int r = backup_set_read(b->dir, &retained, &set, &why);
+    if (r == 0 && may_remove(b)) {
+        /* No command restores a tree without a list, so it goes before any other. */
+        if (pin_best(b->dir, &set) >= LACKS_FILES && b->unlisted != 0) {
+            count += backup_remove_older(b->dir, b->unlisted, &why) == 0;
+        }
+        r = backup_measure(b, &missing_bytes, &why);
     }
-    int r = backup_measure(b, &missing_bytes, &why);
     if (r == 0 && missing_bytes > 0) { /* otherwise inodes or a quota are short */
-        r = choose_keep(b, missing_bytes, &retained, &why);
-        r = r != 0 ? r : backup_prune(b->dir, &retained, &why);
+        r = choose(b, missing_bytes, least_count, &set, &why);
+        r = r != 0 ? r : remove_chosen(b->dir, &set, &why);
     }
-    if (r != 0) {
+    if (r != 0 && b->options.keep == 0) { /* otherwise the remedy is a lower --keep */
         (void)err_set(&b->surplus_kept, ERR_NO_SPACE, "%s", why.text);
     }
+    free(set.members);
     return count - backup_count(b->dir, b->last.number);
 }
 

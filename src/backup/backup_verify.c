@@ -2,10 +2,30 @@
 #include <errno.h>
 
 #include "backup/backup.h"
+#include "files/package/proof.h"
 #include "os/bulk.h"
 #include "os/os.h"
 
 #define CHUNK_BYTES (128u << 10)
+
+bool backup_is_damage(int r, const struct err *e)
+{
+    /* The last two are a file system's own checksum and structure errors. */
+    return r == ERR_CORRUPT || (r == ERR_IO && (e->os_errno == EIO || e->os_errno == EBADMSG ||
+                                                e->os_errno == EUCLEAN));
+}
+
+bool backup_is_dispensable(const char *path)
+{
+    static const char *const folders[] = {"uploads/", "receipts/", "packages/", PROOF_FOLDER "/"};
+
+    for (size_t i = 0; i < sizeof folders / sizeof *folders; i++) {
+        if (slice_starts(slice_cstr(path), slice_cstr(folders[i]))) {
+            return true;
+        }
+    }
+    return false;
+}
 
 /* 1 if the file has the entry's SHA-256, 0 if not, or a negative errno. */
 static int hash_matches(int fd, const struct backup_entry *entry)
@@ -70,6 +90,7 @@ int backup_verify(const char *dir, uint64_t number, struct backup_about *about, 
         r = backup_each_entry(dir, number, about, verify_entry, &w, e);
         progress_end();
     }
+    r = backup_is_damage(r, e) ? (e->code = ERR_CORRUPT) : r;
     return r == 0 ? backup_verify_contents(w.tree, about, "verify", e) : r;
 }
 

@@ -1,12 +1,16 @@
-/* The newest backup's database, and each file of its history that has later events, are copied into
- * a scratch directory and checked against its list. Either can be unreadable without the other. */
+/* A later backup's database, and each file of its history that has later events, are copied into a
+ * scratch directory and checked against its list. If one of them is unreadable, the backup before
+ * it is tried. If none is intact, what is readable of the newest is taken. Decisions never come
+ * from several, because a backup may follow a restore that undid an earlier one's. */
 #include "backup/carry.h"
 
 #include <errno.h>
 #include <fnmatch.h>
+#include <inttypes.h>
 #include <stdio.h>
 #include <sys/param.h>
 
+#include "backup/erased_records.h"
 #include "base/timefmt.h"
 #include "cluster/membership.h"
 #include "files/package/file_deletion.h"
@@ -25,7 +29,7 @@
 
 struct carry {
     const char *data;
-    const struct newest_backup *newest;
+    struct newest_backup *newest;
     struct restore_result *out;
     struct backup_about about;
     char tree[BACKUP_FULL_MAX], scratch[BACKUP_FULL_MAX];
@@ -33,7 +37,11 @@ struct carry {
     struct buf erased;              /* ids of history events */
     struct buf deleted_files;       /* struct file_deletion */
     uint64_t undo_from_ms;
+    struct erased_records lacking; /* of those ids that are later than the restored history */
     bool same_key;
+    bool takes_part;  /* an unreadable file does not end the attempt */
+    bool second_pass; /* over the history, to find those records */
+    struct err fault; /* why this backup is not intact */
 };
 
 int carry_reset(const char *data, struct err *e)
@@ -49,7 +57,37 @@ int carry_reset(const char *data, struct err *e)
     return r;
 }
 
-/* ---- reading the newest backup ---- */
+/* ---- a directory's later backups ---- */
+
+/* The latest list has no number in its name, so it gets a high one until it has been read. */
+static constexpr uint64_t UNREADABLE_LATEST = UINT64_MAX - 1;
+
+static void seek_in_directory(struct newest_backup *n, uint64_t below)
+{
+    struct backup_about about = {.number = UNREADABLE_LATEST};
+    struct err why = {};
+    bool is_latest = below == UINT64_MAX;
+    int r = is_latest ? 0 : backup_find_older(n->dir, below, &n->number, &why);
+
+    if (r == 0 && (is_latest || n->number > n->restored)) {
+        r = backup_each_entry(n->dir, is_latest ? 0 : n->number, &about, NULL, NULL, &why);
+    }
+    if (is_latest) {
+        n->number = r == 0 ? about.number : UNREADABLE_LATEST;
+    }
+    n->number = n->number > n->restored ? n->number : 0;
+    n->error = r != 0 ? why : (struct err){};
+}
+
+void carry_find_newest(const char *dir, uint64_t restored, struct newest_backup *out)
+{
+    *out = (struct newest_backup){.restored = restored, .dir = dir, .seek = seek_in_directory};
+    if (restored != 0) {
+        seek_in_directory(out, UINT64_MAX);
+    }
+}
+
+/* ---- reading a later backup ---- */
 
 static uint64_t time_of(const struct uuid *id)
 {
@@ -78,6 +116,25 @@ static int collect_line(void *ctx, const struct line *l)
     return 0;
 }
 
+static struct erasure_ids erased_ids(const struct carry *c)
+{
+    return (struct erasure_ids){(struct uuid *)(void *)c->erased.ptr,
+                                c->erased.len / sizeof(struct uuid)};
+}
+
+static int collect_record(void *ctx, const struct line *l)
+{
+    struct carry *c = ctx;
+    const struct erasure_ids all = erased_ids(c);
+    size_t at = erasure_find(&all, &l->id);
+
+    if (at < all.count && uuid_cmp(&all.ids[at], &l->id) == 0 &&
+        uuid_cmp(&l->id, &c->out->about.last_id) > 0) {
+        erased_records_add(&c->lacking, l);
+    }
+    return 0;
+}
+
 static int collect_erasures(struct carry *c, const char *path, uint64_t size, struct err *e)
 {
     struct bytes_file *file;
@@ -92,7 +149,7 @@ static int collect_erasures(struct carry *c, const char *path, uint64_t size, st
                     c->about.head);
     s.framing_only = true;
     do {
-        r = scan_next(&s, &batch, collect_line, c, e);
+        r = scan_next(&s, &batch, c->second_pass ? collect_record : collect_line, c, e);
     } while (r == 1);
     scan_stop(&s);
     bytes_file_close(file);
@@ -104,8 +161,7 @@ static bool has_later_history(const struct carry *c, const char *path, const cha
 {
     struct uuid last;
 
-    if (c->out->about.empty ||
-        (fnmatch("journal/*", path, 0) != 0 && fnmatch("log/*", path, 0) != 0)) {
+    if (fnmatch("journal/*", path, 0) != 0 && fnmatch("log/*", path, 0) != 0) {
         return false;
     }
     return strcmp(name, "tail.ndjson") == 0 ||
@@ -139,12 +195,12 @@ static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e
 {
     struct carry *c = ctx;
     const char *name = strrchr(entry->path, '/');
-    bool database = strcmp(entry->path, STORE_FILE) == 0;
+    bool database = !c->second_pass && strcmp(entry->path, STORE_FILE) == 0;
     char path[BACKUP_FULL_MAX];
     struct err why = {0};
 
     name = name != NULL ? name + 1 : entry->path;
-    bool marker = is_later_deletion(c, entry, name);
+    bool marker = !c->second_pass && is_later_deletion(c, entry, name);
     if (entry->directory || (!database && !marker && !has_later_history(c, entry->path, name))) {
         return 0;
     }
@@ -160,7 +216,12 @@ static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e
                      : collect_erasures(c, path, entry->size, &why);
     }
     if (r != 0) {
-        c->out->unreviewed = why;
+        c->fault = why;
+        c->fault.code = r;
+    }
+    if (r != 0 && !c->takes_part) {
+        *e = c->fault;
+        return r;
     }
     if (r == 0 && database) {
         memcpy(c->database, path, sizeof path);
@@ -188,8 +249,26 @@ static int each_entry(struct carry *c, backup_entry_fn *fn, struct err *e)
                           : backup_each_listed(n->source.list, &c->about, fn, c, e);
 }
 
+/* An erasure follows its events, so their records are known only in a second pass. */
+static int find_lacking(struct carry *c, struct err *e)
+{
+    struct erasure_ids all = erased_ids(c);
+
+    if (all.count == 0) {
+        return 0;
+    }
+    erasure_sort(&all);
+    c->erased.len = all.count * sizeof *all.ids;
+    c->second_pass = uuid_cmp(&all.ids[all.count - 1], &c->out->about.last_id) > 0;
+    return c->second_pass ? each_entry(c, read_entry, e) : 0;
+}
+
 static int read_newest(struct carry *c, struct err *e)
 {
+    if (c->newest->error.code != 0) {
+        *e = c->newest->error;
+        return e->code;
+    }
     if (c->out->carries_nothing) {
         return err_set(e, ERR_REFUSED, "the data of a cluster's node must stay as it was");
     }
@@ -205,7 +284,8 @@ static int read_newest(struct carry *c, struct err *e)
         return r;
     }
     r = os_mkdir(c->scratch, 0700);
-    return r < 0 ? err_os(e, r, "create", c->scratch) : each_entry(c, read_entry, e);
+    r = r < 0 ? err_os(e, r, "create", c->scratch) : each_entry(c, read_entry, e);
+    return r != 0 ? r : find_lacking(c, e);
 }
 
 /* ---- changing the restored directory ---- */
@@ -244,8 +324,7 @@ static int erase_in(struct journal *j, struct erasure_ids *all, struct carried *
 
 static int erase_payloads(struct carry *c, struct err *e)
 {
-    struct erasure_ids all = {(struct uuid *)(void *)c->erased.ptr,
-                              c->erased.len / sizeof(struct uuid)};
+    struct erasure_ids all = erased_ids(c);
     struct journal *j;
     struct err closing = {0};
     int r = journal_open(c->data, &(struct journal_options){0}, &j, e);
@@ -305,46 +384,105 @@ static bool has_intact_database(const char *data)
            result.violations == 0;
 }
 
-int carry_forward(const char *data, const struct newest_backup *newest, uint64_t undo_from_ms,
+static void forget(struct carry *c)
+{
+    buf_free(&c->erased);
+    buf_free(&c->deleted_files);
+    erased_records_free(&c->lacking);
+    c->database[0] = '\0';
+    c->same_key = c->second_pass = false;
+}
+
+/* Reads c->newest, and repeats its database's decisions. Sets c->fault unless it is intact. An
+ * error is the restored directory's. */
+static int attempt(struct carry *c, struct err *e)
+{
+    struct restore_result *out = c->out;
+    struct err why = {};
+    int r = backup_remove(c->scratch, e);
+
+    forget(c);
+    c->fault = (struct err){};
+    if (r == 0 && read_newest(c, &why) != 0) {
+        c->fault = why;
+        forget(c);
+    }
+    if (r == 0 && c->database[0] != '\0' && !os_is_missing(c->data, STORE_FILE)) {
+        r = store_carry_decisions(c->data, c->database, &out->carried, e);
+    }
+    if (r == ERR_REFUSED) {
+        out->carries_nothing = out->unreviewed.code == 0;
+        forget(c);
+    }
+    /* An incremental backup may hold a damaged database, which must not block the older ones. */
+    if (r == ERR_REFUSED || (r == ERR_CORRUPT && has_intact_database(c->data))) {
+        c->fault = *e;
+        c->database[0] = '\0';
+        r = 0;
+    }
+    return r;
+}
+
+/* Leaves the decisions of one backup in *c, and the newest one's fault in `unreviewed`. */
+static int choose_backup(struct carry *c, struct err *e)
+{
+    struct newest_backup *n = c->newest;
+    int r = attempt(c, e);
+
+    c->out->unreviewed = c->fault;
+    while (r == 0 && c->fault.code != 0 && !c->out->carries_nothing) {
+        n->seek(n, n->number);
+        c->takes_part = n->number == 0;
+        if (c->takes_part) {
+            n->seek(n, UINT64_MAX);
+            return n->number != 0 ? attempt(c, e) : 0;
+        }
+        r = attempt(c, e);
+    }
+    return r;
+}
+
+static void summarize(const struct carry *c)
+{
+    struct restore_result *out = c->out;
+    struct restore_summary *summary = &out->summary;
+
+    out->newest = c->newest->error.code == 0 ? c->newest->number : 0;
+    out->newest_is_intact = out->newest != 0 && c->fault.code == 0;
+    out->newest_started_ms = c->about.started_ms != 0 ? c->about.started_ms : c->newest->started_ms;
+    memcpy(out->newest_made_at, c->about.made_at, sizeof out->newest_made_at);
+    summary_read(c->data, c->database[0] != '\0' ? c->database : NULL,
+                 c->undo_from_ms < TIMEFMT_MS_END, summary);
+    erased_records_put(&c->lacking, &summary->erased);
+    if (summary->erased.failed || c->lacking.unlisted > 0) {
+        (void)err_set(&summary->error, ERR_NO_MEMORY,
+                      "not all of the %" PRIu64 " erased history events that it lacks are listed",
+                      c->lacking.count + c->lacking.unlisted);
+    }
+    if (summary->erased.failed) {
+        buf_free(&summary->erased);
+    }
+}
+
+int carry_forward(const char *data, struct newest_backup *newest, uint64_t undo_from_ms,
                   struct restore_result *out, struct err *e)
 {
     struct carry c = {.data = data, .newest = newest, .out = out, .undo_from_ms = undo_from_ms};
-    struct err why = {0};
     int r = backup_join(c.scratch, data, SCRATCH_DIR, e);
 
-    out->unreviewed = newest->error;
     out->carries_nothing = !os_is_missing(data, MEMBERSHIP_FILE);
     out->inherits_review = !out->carries_nothing && inherits_review(data);
-    if (r == 0 && newest->number != 0 && read_newest(&c, &why) != 0) {
-        out->unreviewed = why;
-    }
-    out->newest = newest->number;
-    out->newest_started_ms = c.about.started_ms;
-    memcpy(out->newest_made_at, c.about.made_at, sizeof out->newest_made_at);
-    if (r == 0 && c.database[0] != '\0' && !os_is_missing(data, STORE_FILE)) {
-        r = store_carry_decisions(data, c.database, &out->carried, e);
-    }
-    if (r == ERR_REFUSED) {
-        out->carries_nothing = true;
-        buf_clear(&c.erased);
-        buf_clear(&c.deleted_files);
-    }
-    /* An incremental backup may hold a damaged database, which must not block the older ones. */
-    if (r == ERR_REFUSED || (r == ERR_CORRUPT && has_intact_database(data))) {
-        out->unreviewed = *e;
-        c.database[0] = '\0';
-        r = 0;
+    if (r == 0 && (newest->number != 0 || newest->error.code != 0)) {
+        r = choose_backup(&c, e);
     }
     r = r != 0 || c.erased.len == 0 ? r : erase_payloads(&c, e);
     r = r != 0 ? r : mark_deleted_files(&c, e);
     if (r == 0 && out->unreviewed.code != 0 && !out->inherits_review) { /* the older mark stays */
         r = mark_unreviewed(&c, e);
     }
-    buf_free(&c.erased);
-    buf_free(&c.deleted_files);
     if (r == 0) {
-        summary_read(data, c.database[0] != '\0' ? c.database : NULL, undo_from_ms < TIMEFMT_MS_END,
-                     &out->summary);
+        summarize(&c);
     }
+    forget(&c);
     return r != 0 ? r : backup_remove(c.scratch, e);
 }

@@ -13,8 +13,8 @@
  * one left could otherwise stay between the files of the second.
  *
  * Before anything is made, the list is proven by its own hash and every file is there with its
- * size; the bytes are compared while they are copied, so that each is read once. Answers: all
- * errors. */
+ * size; the bytes are compared while they are copied, so that each is read once. Only uploads
+ * and their records may be damaged: those are left out and named. Answers: all errors. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -38,12 +38,13 @@
 #include "store/restore/backup_record.h"
 #include "store/restore/restored.h"
 
-#define PIECE_BYTES (1u << 20)
+#define PIECE_BYTES         (1u << 20)
+#define DAMAGED_PATHS_BYTES (1u << 20)
 
 struct restore {
     struct bulk reader;
     const struct restore_source *source; /* NULL: the backup is in `dir` */
-    const struct newest_backup *newest;
+    struct newest_backup *newest;
     char dir[BACKUP_ROOT_MAX];
     char tree[BACKUP_ROOT_MAX + BACKUP_TREE_MAX + 1];
     const char *data;
@@ -101,6 +102,11 @@ static int check_one(void *ctx, const struct backup_entry *entry, struct err *e)
                        entry->path, (unsigned long long)st.size, (unsigned long long)entry->size);
     }
     return 0;
+}
+
+static int check_needed(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    return backup_is_dispensable(entry->path) ? 0 : check_one(ctx, entry, e);
 }
 
 static int each_entry(struct restore *t, backup_entry_fn *see, struct err *e)
@@ -225,6 +231,12 @@ static int make_data(struct restore *t, struct err *e)
 
 /* ---- files ---- */
 
+/* For an error in reading the backup. */
+static int blame_backup(int r, struct err *e)
+{
+    return backup_is_damage(r, e) || e->os_errno == ENOENT ? (e->code = ERR_CORRUPT) : r;
+}
+
 static int read_piece(struct restore *t, const struct backup_entry *entry, int from, uint64_t at,
                       struct slice *out, struct err *e)
 {
@@ -235,8 +247,11 @@ static int read_piece(struct restore *t, const struct backup_entry *entry, int f
     t->reader.end = entry->size;
     int64_t got = bulk_read(&t->reader, from, t->piece, n, at);
     *out = slice_of(t->piece, n);
+    if (got < 0) {
+        return blame_backup(err_os(e, (int)got, "read from the backup", entry->path), e);
+    }
     return got < (int64_t)n
-               ? err_os(e, got < 0 ? (int)got : -EIO, "read from the backup", entry->path)
+               ? err_set(e, ERR_CORRUPT, "the backup was changed: %s is cut short", entry->path)
                : 0;
 }
 
@@ -283,7 +298,7 @@ static int restore_file(struct restore *t, const struct backup_entry *entry, con
     }
     int in = t->source != NULL ? -1 : os_open(from, O_RDONLY | O_NOFOLLOW, 0);
     if (t->source == NULL && in < 0) {
-        return err_os(e, in, "open", from);
+        return blame_backup(err_os(e, in, "open", from), e);
     }
     int out = os_open(to, O_RDWR | O_CREAT | O_TRUNC | O_NOFOLLOW, entry->mode | 0600);
     r = out < 0 ? err_os(e, out, "make", to) : copy_bytes(t, entry, in, out, e);
@@ -298,6 +313,18 @@ static int restore_file(struct restore *t, const struct backup_entry *entry, con
     return r;
 }
 
+/* The server then treats the file as lost. */
+static int leave_out(struct restore *t, const struct backup_entry *entry, const char *path,
+                     struct err *e)
+{
+    int r = os_unlink(path);
+    t->out->damaged++;
+    if (t->out->damaged_paths.len < DAMAGED_PATHS_BYTES) {
+        buf_put(&t->out->damaged_paths, entry->path, strlen(entry->path) + 1);
+    }
+    return r < 0 && r != -ENOENT ? err_os(e, r, "remove", path) : 0;
+}
+
 static int restore_one(void *ctx, const struct backup_entry *entry, struct err *e)
 {
     struct restore *t = ctx;
@@ -307,7 +334,13 @@ static int restore_one(void *ctx, const struct backup_entry *entry, struct err *
         if (r == 0 && path_is_missing(path)) {
             r = restore_check_space(t->data, entry->size, e);
         }
-        return r != 0 ? r : restore_file(t, entry, path, e);
+        uint64_t bytes = t->out->bytes;
+        r = r != 0 ? r : restore_file(t, entry, path, e);
+        if (r == ERR_CORRUPT && backup_is_dispensable(entry->path)) {
+            t->out->bytes = bytes;
+            r = leave_out(t, entry, path, e);
+        }
+        return r;
     }
     r = os_mkdir_exist_ok(path, entry->mode | 0700);
     if (r < 0) {
@@ -367,10 +400,10 @@ static int pause_sinks(struct restore *t, struct err *e)
 /* The status then gives the age of this backup, until the next one is made. */
 static int record_backup(struct restore *t, struct err *e)
 {
-    uint64_t made_ms = 0;
-    (void)timefmt_parse_ms(slice_cstr(t->out->about.made_at), &made_ms);
-    return backup_record_success(t->data, t->source != NULL ? BACKUP_OFFSITE : BACKUP_LOCAL, t->dir,
-                                 made_ms, 0, "", e);
+    struct backup_success backup = {.target = t->source != NULL ? t->source->name : t->dir,
+                                    .warning = ""};
+    (void)timefmt_parse_ms(slice_cstr(t->out->about.made_at), &backup.started_ms);
+    return backup_record_success(t->data, &backup, e);
 }
 
 static int end(struct restore *t, struct err *e)
@@ -387,7 +420,7 @@ static int end(struct restore *t, struct err *e)
     return r < 0 ? err_os(e, r, "remove", path) : 0;
 }
 
-/* If the newest backup is unreadable, nothing is carried forward, so everything is undone. */
+/* An unreadable newest backup may be from after that time. */
 static int check_undo_from(const struct restore *t, uint64_t undo_from_ms, struct err *e)
 {
     const struct newest_backup *n = t->newest;
@@ -397,7 +430,7 @@ static int check_undo_from(const struct restore *t, uint64_t undo_from_ms, struc
     if (undo_from_ms >= TIMEFMT_MS_END) {
         return 0;
     }
-    if (n->number != 0) {
+    if (r == 0 && n->number != 0) {
         r = n->dir != NULL ? backup_each_entry(n->dir, n->number, &about, NULL, NULL, e)
                            : backup_each_listed(n->source.list, &about, NULL, NULL, e);
     }
@@ -413,7 +446,7 @@ static int check_undo_from(const struct restore *t, uint64_t undo_from_ms, struc
 static int run(struct restore *t, const struct restore_options *options, struct err *e)
 {
     uint64_t made_ms = 0;
-    int r = each_entry(t, t->source == NULL ? check_one : NULL, e);
+    int r = each_entry(t, t->source == NULL ? check_needed : NULL, e);
     r = r != 0 ? r : check_undo_from(t, options->undo_from_ms, e);
     if (r == 0 && timefmt_parse_ms(slice_cstr(t->out->about.made_at), &made_ms) &&
         made_ms > options->undo_from_ms) {
@@ -455,7 +488,9 @@ static int run(struct restore *t, const struct restore_options *options, struct 
         r = record_backup(t, e);
     }
     if (r == 0 && options->verify) {
-        r = backup_verify_contents(t->data, &t->out->about, "restore", e);
+        struct backup_about expected = t->out->about;
+        expected.file_violations += t->out->damaged;
+        r = backup_verify_contents(t->data, &expected, "restore", e);
     }
     if (r == 0) {
         r = carry_forward(t->data, t->newest, options->undo_from_ms, t->out, e);
@@ -469,7 +504,7 @@ static int run(struct restore *t, const struct restore_options *options, struct 
     return r == 0 ? end(t, e) : r;
 }
 
-int restore_run_from(const struct restore_source *source, const struct newest_backup *newest,
+int restore_run_from(const struct restore_source *source, struct newest_backup *newest,
                      const char *data, const struct restore_options *options,
                      struct restore_result *out, struct err *e)
 {
@@ -484,8 +519,7 @@ int restore_run_from(const struct restore_source *source, const struct newest_ba
 int restore_run(const char *dir, uint64_t number, const char *data,
                 const struct restore_options *options, struct restore_result *out, struct err *e)
 {
-    struct newest_backup newest = {0};
-    struct backup_about latest;
+    struct newest_backup newest;
     struct restore t = {.newest = &newest, .data = data, .out = out};
     memset(out, 0, sizeof *out);
     int r = real_path(dir, t.dir, e);
@@ -499,10 +533,7 @@ int restore_run(const char *dir, uint64_t number, const char *data,
     os_create_files_as_owner_of(data);
     /* The lock keeps a scheduled backup from removing the tree; a restore never waits for it. */
     int lock = backup_lock_shared(t.dir);
-    newest.dir = t.dir;
-    if (number != 0 && backup_each_entry(t.dir, 0, &latest, NULL, NULL, &newest.error) == 0) {
-        newest = (struct newest_backup){latest.number != number ? latest.number : 0, .dir = t.dir};
-    }
+    carry_find_newest(t.dir, number, &newest);
     t.piece = malloc(PIECE_BYTES);
     r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(&t, options, e);
     if (lock >= 0) {

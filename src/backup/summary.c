@@ -112,4 +112,5 @@ void summary_free(struct restore_summary *summary)
 {
     buf_free(&summary->differences);
     buf_free(&summary->paused);
+    buf_free(&summary->erased);
 }

@@ -9,6 +9,7 @@
 struct restore_summary {
     struct buf differences; /* project, setting, restored, newest */
     struct buf paused;      /* what, command */
+    struct buf erased;      /* as erased_records_put writes; carry_forward fills it */
     bool compared;          /* with a newer backup */
     struct err error;       /* why the arrays are incomplete */
 };

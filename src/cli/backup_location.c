@@ -3,6 +3,7 @@
 #include "cli/backup_location.h"
 
 #include <ctype.h>
+#include <stdio.h>
 
 #include "backup/backup.h"
 #include "events/ingest/times.h"
@@ -92,4 +93,18 @@ bool backup_parse_time(const char *text, uint64_t *ms)
 int backup_exit_code(int error)
 {
     return error == ERR_USAGE ? EXIT_USAGE : error == ERR_CORRUPT ? EXIT_VIOLATION : EXIT_FAILED;
+}
+
+void backup_join_faults(const struct backup_fault *faults, size_t count,
+                        char out[BACKUP_WARNING_BYTES])
+{
+    int n = 0;
+
+    out[0] = '\0';
+    for (size_t i = 0; i < count; i++) {
+        if (faults[i].present && n < BACKUP_WARNING_BYTES) {
+            n += snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n, "%s%s", n > 0 ? "; " : "",
+                          faults[i].text);
+        }
+    }
 }

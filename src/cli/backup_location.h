@@ -3,6 +3,7 @@
 #define CLI_BACKUP_LOCATION_H
 
 #include "backup/offsite/bucket.h"
+#include "store/restore/backup_record.h"
 #include "term/args.h"
 
 #define OFFSITE_RETRY_S 30
@@ -30,5 +31,14 @@ bool backup_location_check_new(const char *verb, const char *dir);
 /* Reads a UTC date or an RFC 3339 time. NULL is valid, and leaves *ms unchanged. */
 bool backup_parse_time(const char *text, uint64_t *ms);
 int backup_exit_code(int error);
+
+/* What may be wrong although a backup was made. */
+struct backup_fault {
+    bool present;
+    const char *text;
+};
+/* Writes the texts of those that are present, or "". */
+void backup_join_faults(const struct backup_fault *faults, size_t count,
+                        char out[BACKUP_WARNING_BYTES]);
 
 #endif

@@ -1,22 +1,18 @@
-/* Each run starts afresh and reads the credentials again. A run may be killed at any point, so the
- * schedule needs no signal handling. */
+/* Each run starts afresh and reads the credentials again. */
 #include "cli/backup_offsite.h"
 
 #include <inttypes.h>
-#include <stdio.h>
+#include <sys/param.h>
 
-#include "base/backoff.h"
 #include "cli/backup_location.h"
+#include "cli/backup_schedule.h"
 #include "os/os.h"
 #include "store/restore/backup_record.h"
 #include "term/output.h"
-#include "term/pause.h"
 #include "json/writer.h"
 
-#define VERB         "backup"
-#define RETRY_MIN_MS 10000
-#define STALE_MIN_MS (UINT64_C(3600) * 1000)
-#define GAP_FACTOR   4 /* incremental runs take at most a quarter of the time */
+#define VERB       "backup"
+#define GAP_FACTOR 4 /* incremental runs take at most a quarter of the time */
 
 static void print_json(const char *url, const struct offsite_result *r)
 {
@@ -45,10 +41,7 @@ static void print_json(const char *url, const struct offsite_result *r)
 
 static void describe_faults(const struct offsite_result *r, char out[BACKUP_WARNING_BYTES])
 {
-    const struct {
-        bool present;
-        const char *text;
-    } faults[] = {
+    const struct backup_fault faults[] = {
         {r->about.file_violations > 0, BACKUP_FILES_WARNING},
         {(r->faults & FAULT_VANISHED) != 0, "backups have vanished from the bucket"},
         {(r->faults & FAULT_DAMAGED) != 0,
@@ -59,15 +52,8 @@ static void describe_faults(const struct offsite_result *r, char out[BACKUP_WARN
          "expired backups could not be deleted, so erased data stays in the bucket"},
         {r->list_half_full, "the list of files is over half of the size at which backups "
                             "fail: " SNAPSHOT_LIST_REMEDY}};
-    int n = 0;
 
-    out[0] = '\0';
-    for (size_t i = 0; i < sizeof faults / sizeof *faults; i++) {
-        if (faults[i].present && n < BACKUP_WARNING_BYTES) {
-            n += snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n, "%s%s", n > 0 ? "; " : "",
-                          faults[i].text);
-        }
-    }
+    backup_join_faults(faults, sizeof faults / sizeof *faults, out);
 }
 
 static void print_result(const char *url, const struct offsite_result *r, const char *warning,
@@ -98,59 +84,84 @@ static void print_result(const char *url, const struct offsite_result *r, const 
     }
 }
 
-struct schedule {
-    uint64_t gap_ms;   /* between the starts of two runs */
-    uint64_t full_ms;  /* the duration of the last full run */
-    uint64_t failures; /* in a row */
+struct runs {
+    const struct offsite_job *job;
+    const char *data;
+    const struct client_target *server;
+    bool json;
+    char target[OFFSITE_NAME_BYTES];
+    uint64_t started_ms; /* of the last good run */
+    uint64_t gap_ms;     /* between its start and the next */
+    uint64_t full_ms;    /* the duration of the last full run */
+    int code;            /* of the last run */
 };
 
-/* Returns the age at which the backup is overdue, or 0 without a schedule. */
-static uint64_t plan_after_success(struct schedule *s, uint64_t every_ms, bool full,
-                                   uint64_t took_ms)
+static void succeed(struct runs *s, const struct offsite_result *result, uint64_t took_ms)
 {
-    s->failures = 0;
-    s->full_ms = full ? took_ms : s->full_ms;
-    s->gap_ms = !full && GAP_FACTOR * took_ms > every_ms ? GAP_FACTOR * took_ms : every_ms;
-    uint64_t stale_ms = 2 * (s->gap_ms + s->full_ms);
-    return every_ms == 0 ? 0 : stale_ms > STALE_MIN_MS ? stale_ms : STALE_MIN_MS;
+    uint64_t every_ms = s->job->every_s * 1000;
+    char warning[BACKUP_WARNING_BYTES];
+    struct err unrecorded = {};
+
+    s->started_ms = result->started_ms;
+    s->full_ms = result->full ? took_ms : s->full_ms;
+    s->gap_ms = result->full ? every_ms : MAX(every_ms, GAP_FACTOR * took_ms);
+    describe_faults(result, warning);
+    const struct backup_success success = {.target = s->target,
+                                           .started_ms = result->started_ms,
+                                           .previous_ms = result->previous_ms,
+                                           .every_ms = every_ms != 0 ? s->gap_ms + s->full_ms : 0,
+                                           .warning = warning};
+    if (backup_record_success(s->data, &success, &unrecorded) != 0) {
+        output_error(VERB, "the status will not show this backup: %s", unrecorded.text);
+    }
+    offsite_fetch_sweep(s->data);
+    print_result(s->job->target.url, result, warning, s->json);
+    s->code = result->about.file_violations > 0 ? EXIT_LEFT_OUT : EXIT_DONE;
+}
+
+static bool run(void *ctx)
+{
+    struct runs *s = ctx;
+    uint64_t began_ns = os_clock_mono_ns();
+    struct offsite_result result;
+    struct err e = {0}, unrecorded = {0};
+    int r = offsite_backup(&s->job->target, s->data, s->server, &s->job->options, &result, &e);
+
+    if (r == 0) {
+        succeed(s, &result, (os_clock_mono_ns() - began_ns) / 1000000);
+        return true;
+    }
+    output_error(VERB, "%s", e.text);
+    if (r != ERR_LOCKED && backup_exists(s->data, "lock", NULL) == 1 &&
+        backup_record_failure(s->data, s->target, e.text, &unrecorded) != 0) {
+        output_error(VERB, "the status will not show this failure: %s", unrecorded.text);
+    }
+    s->code = backup_exit_code(r);
+    return false;
+}
+
+static uint64_t ms_until_due(void *ctx)
+{
+    const struct runs *s = ctx;
+
+    return backup_schedule_ms_left(s->started_ms, s->gap_ms);
 }
 
 int backup_offsite(const struct offsite_job *job, const char *data,
                    const struct client_target *server, bool json)
 {
-    uint64_t every_ms = job->every_s * 1000;
-    struct schedule s = {0};
+    struct runs s = {.job = job, .data = data, .server = server, .json = json};
 
-    for (;;) {
-        uint64_t began_ms = os_clock_mono_ns() / 1000000;
-        struct offsite_result result;
-        struct err e = {0}, unrecorded = {0};
-        int r = offsite_backup(&job->target, data, server, &job->options, &result, &e);
-        uint64_t took_ms = os_clock_mono_ns() / 1000000 - began_ms;
-
-        if (r == 0) {
-            uint64_t stale_ms = plan_after_success(&s, every_ms, result.full, took_ms);
-            char warning[BACKUP_WARNING_BYTES];
-            describe_faults(&result, warning);
-            if (backup_record_success(data, BACKUP_OFFSITE, job->target.url, result.started_ms,
-                                      stale_ms, warning, &unrecorded) != 0) {
-                output_error(VERB, "the status will not show this backup: %s", unrecorded.text);
-            }
-            offsite_fetch_sweep(data);
-            print_result(job->target.url, &result, warning, json);
-        } else {
-            s.gap_ms = took_ms + backoff_ms(++s.failures, RETRY_MIN_MS, every_ms);
-            output_error(VERB, "%s", e.text);
-            if (r != ERR_LOCKED && backup_exists(data, "lock", NULL) == 1 &&
-                backup_record_failure(data, BACKUP_OFFSITE, job->target.url, e.text, &unrecorded) !=
-                    0) {
-                output_error(VERB, "the status will not show this failure: %s", unrecorded.text);
-            }
-        }
-        if (every_ms == 0 || !output_flush()) {
-            int made = result.about.file_violations > 0 ? EXIT_LEFT_OUT : EXIT_DONE;
-            return r == 0 ? made : backup_exit_code(r);
-        }
-        pause_ms(s.gap_ms > took_ms ? s.gap_ms - took_ms : 0);
+    offsite_name(&job->target, s.target);
+    if (job->every_s == 0) {
+        (void)run(&s);
+    } else {
+        backup_schedule_run(&(struct backup_schedule){.data = data,
+                                                      .server = server,
+                                                      .every_ms = job->every_s * 1000,
+                                                      .run = run,
+                                                      .ms_until_due = ms_until_due,
+                                                      .ctx = &s});
     }
+    return s.code;
 }

@@ -1,4 +1,4 @@
-/* backup_schedule: when `backup --every` makes the next backup. */
+/* backup_schedule: the loop of `backup --every`, for a directory and for a bucket. */
 #ifndef CLI_BACKUP_SCHEDULE_H
 #define CLI_BACKUP_SCHEDULE_H
 
@@ -6,23 +6,21 @@
 
 #include "client/client.h"
 
-/* For a bucket, whose schedule also backs up a stopped server: waits up to `retry_s` for one that
- * was started at the same time, and which a run would keep from starting. */
-void backup_schedule_let_server_start(const char *data, const struct client_target *server);
-
-/* Of a directory. */
 struct backup_schedule {
-    const char *dir, *data;
+    const char *data;
     const struct client_target *server;
     uint64_t every_ms;
-    uint64_t failures; /* in a row */
+    /* A run keeps a stopped server from starting. So either every run waits for the server, or the
+     * first one waits `retry_s` for a server that was started at the same time. */
+    bool needs_server;
+    bool (*run)(void *ctx); /* false if no backup was committed */
+    uint64_t (*ms_until_due)(void *ctx);
+    void *ctx;
 };
 
-/* Says when the first run is due, unless that is now. */
-void backup_schedule_announce(const struct backup_schedule *s);
-/* Blocks until a run is due and the server responds. */
-void backup_schedule_wait(const struct backup_schedule *s);
-/* The age at which the status calls the last backup stale, or 0 without a schedule. */
-uint64_t backup_schedule_stale_ms(const struct backup_schedule *s);
+/* Returns only if standard output fails. */
+void backup_schedule_run(const struct backup_schedule *s);
+/* What is left of `gap_ms` since `started_ms`. 0 if the clock has been set back past that. */
+uint64_t backup_schedule_ms_left(uint64_t started_ms, uint64_t gap_ms);
 
 #endif

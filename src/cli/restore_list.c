@@ -81,8 +81,7 @@ static int list_directory(const char *dir, listed_fn *fn, void *ctx, struct err 
         backup.result = backup_each_entry(dir, number, &backup.about, NULL, NULL, e);
         number = backup.result == 0 ? backup.about.number : number;
         backup.number = number;
-        backup.verified =
-            backup.about.file_violations == 0 && strcmp(backup.about.engine, "left_out") != 0;
+        backup.verified = backup_is_complete(&backup.about);
         r = fn(ctx, &backup, e);
         r = r != 0 ? r : backup_find_older(dir, number != 0 ? number : UINT64_MAX, &number, e);
     } while (r == 0 && number != 0);

@@ -5,11 +5,9 @@
 
 #include "base/text.h"
 #include "term/output.h"
-#include "json/read.h"
-#include "json/writer.h"
+#include "json/field.h"
 
 #define SHOWN_BYTES 160 /* of a setting's value; JSON output has all of it */
-#define SHELL_SAFE  "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-./"
 
 /* Appends a string field. False if it is null. */
 static bool put_field(struct buf *out, struct slice object, const char *name)
@@ -42,24 +40,35 @@ static bool is_newest(const struct restore_result *t)
 
 /* ---- what is paused ---- */
 
-static void put_shell_word(struct buf *out, const char *word)
+/* A byte that a terminal must not get is written as $'\xNN'. */
+static void put_shell_word(struct buf *out, struct slice word)
 {
-    if (word[strspn(word, SHELL_SAFE)] == '\0') {
-        buf_put_cstr(out, word);
+    struct buf masked = {};
+
+    if (text_is_name(word, SIZE_MAX, "_-./")) {
+        buf_put_slice(out, word);
         return;
     }
+    buf_put_slice(&masked, word);
+    output_mask_controls(masked.ptr, masked.len);
+    out->failed |= masked.failed;
     buf_put_char(out, '\'');
-    for (; *word != '\0'; word++) {
-        buf_put_slice(out, *word == '\'' ? SLICE("'\\''") : slice_of(word, 1));
+    for (size_t at = 0; at < masked.len; at++) {
+        if (masked.ptr[at] != word.ptr[at]) {
+            buf_printf(out, "'$'\\x%02x''", (unsigned char)word.ptr[at]);
+        } else {
+            buf_put_slice(out, word.ptr[at] == '\'' ? SLICE("'\\''") : slice_of(word.ptr + at, 1));
+        }
     }
     buf_put_char(out, '\'');
+    buf_free(&masked);
 }
 
 /* Empties both buffers. */
 static void put_step(struct buf *out, struct buf *what, struct buf *command, const char *data)
 {
     buf_put_cstr(command, " --data ");
-    put_shell_word(command, data);
+    put_shell_word(command, slice_cstr(data));
     jw_object(out, NULL);
     jw_text(out, "what", buf_slice(what));
     jw_text(out, "command", buf_slice(command));
@@ -97,6 +106,41 @@ static void put_steps(struct buf *out, const struct restore_result *t, const cha
     buf_free(&command);
 }
 
+/* ---- what must be erased again ---- */
+
+static void put_erase_command(struct buf *out, struct slice record, const char *data)
+{
+    static const char *const options[][2] = {
+        {"source", " --source"}, {"stream", " --stream"}, {"record_key", " --record-key"}};
+    struct buf value = {};
+
+    buf_put_cstr(out, "tallyman erase");
+    for (size_t i = 0; i < sizeof options / sizeof *options; i++) {
+        buf_clear(&value);
+        put_field(&value, record, options[i][0]);
+        buf_put_cstr(out, options[i][1]);
+        buf_put_char(out, slice_starts(buf_slice(&value), SLICE("-")) ? '=' : ' ');
+        put_shell_word(out, buf_slice(&value));
+    }
+    buf_put_cstr(out, " --data ");
+    put_shell_word(out, slice_cstr(data));
+    buf_free(&value);
+}
+
+static void put_erased(struct buf *out, const struct restore_result *t, const char *data)
+{
+    struct json_iter it = json_iter_array(array_in(&t->summary.erased));
+    struct buf command = {};
+
+    for (struct slice record; json_next_element(&it, &record); buf_clear(&command)) {
+        put_erase_command(&command, record, data);
+        jw_raw(out, nullptr, slice_of(record.ptr, record.len - 1)); /* without its brace */
+        jw_text(out, "command", buf_slice(&command));
+        jw_end_object(out);
+    }
+    buf_free(&command);
+}
+
 void restore_summary_put_json(struct buf *out, const struct restore_result *result,
                               const char *data)
 {
@@ -107,6 +151,9 @@ void restore_summary_put_json(struct buf *out, const struct restore_result *resu
     jw_raw(out, "differences", known ? array_in(&result->summary.differences) : SLICE("null"));
     jw_array(out, "paused");
     put_steps(out, result, data);
+    jw_end_array(out);
+    jw_array(out, "erased_records");
+    put_erased(out, result, data);
     jw_end_array(out);
 }
 
@@ -157,16 +204,17 @@ static void print_differences(const struct restore_result *t)
 {
     struct slice all = array_in(&t->summary.differences);
     struct json_iter it = json_iter_array(all);
+    const char *which = t->newest_is_intact && t->unreviewed.code != 0 ? "newest intact" : "newest";
 
     if (is_newest(t)) {
         output_printf("This is the newest backup.\n");
     } else if (!t->summary.compared) {
         output_printf("The newest backup could not be compared: check each project's settings.\n");
     } else if (slice_eq(all, SLICE("[]"))) {
-        output_printf("The newest backup, of %s, has the same projects and settings.\n",
+        output_printf("The %s backup, of %s, has the same projects and settings.\n", which,
                       t->newest_made_at);
     } else {
-        output_printf("The newest backup, of %s, differs. Repeat the changes that you need:\n",
+        output_printf("The %s backup, of %s, differs. Repeat the changes that you need:\n", which,
                       t->newest_made_at);
     }
     for (struct slice difference; json_next_element(&it, &difference);) {
@@ -181,6 +229,26 @@ static void print_field(const char *prefix, struct slice step, const char *name)
     buf_put_cstr(&line, prefix);
     put_field(&line, step, name);
     print_line(&line);
+}
+
+static void print_erased(const struct restore_result *t, const char *data)
+{
+    struct json_iter it = json_iter_array(array_in(&t->summary.erased));
+    bool first = true;
+
+    for (struct slice record; json_next_element(&it, &record); first = false) {
+        struct buf line = {};
+
+        if (first) {
+            output_printf("These history records have erased events that this backup lacks. A "
+                          "resend brings them back,\nso run this once the connectors have resent. "
+                          "Each command erases all events of its record:\n");
+        }
+        output_printf("  # events that had been erased: %llu\n",
+                      (unsigned long long)json_u64_or_zero(record, "events"));
+        put_erase_command(&line, record, data);
+        print_line(&line);
+    }
 }
 
 const char *restore_describe_start(char out[RESTORE_START_BYTES], uint64_t started_ms,
@@ -213,4 +281,5 @@ void restore_summary_print(const struct restore_result *result, const char *data
         print_field("", step, "command");
     }
     buf_free(&steps);
+    print_erased(result, data);
 }

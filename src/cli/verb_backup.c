@@ -77,9 +77,8 @@ static void print_lines(const struct backup *k)
     char id[UUID_TEXT_LEN];
     hex_encode(hex, a->head, SHA256_LEN);
     uuid_text(id, &a->last_id);
-    bool incomplete = a->file_violations > 0 || strcmp(a->engine, "left_out") == 0;
     output_printf("backup %llu of %s in %s/%s, %s\n", (unsigned long long)a->number, k->data,
-                  k->dir, a->tree, incomplete ? "incomplete" : "verified");
+                  k->dir, a->tree, backup_is_complete(a) ? "verified" : "incomplete");
     output_printf("position: %llu history events", (unsigned long long)a->events);
     if (!a->empty) {
         output_printf(", the last is %.36s", id);
@@ -98,57 +97,82 @@ static void print_lines(const struct backup *k)
 /* What is wrong although the backup was made, or "". */
 static void describe_faults(const struct backup *k, char out[BACKUP_WARNING_BYTES])
 {
-    bool damaged = k->about.file_violations > 0;
-    int n = snprintf(out, BACKUP_WARNING_BYTES, "%s", damaged ? BACKUP_FILES_WARNING : "");
-    if (k->last_is_damaged) {
-        n += snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n,
-                      "%sa file of an earlier backup is damaged, and was copied again: check the "
-                      "backup's disk, and find the damaged backups with `tallyman verify --backup`",
-                      n > 0 ? "; " : "");
+    uint64_t count = k->removed_early > 0 ? backup_count(k->dir, k->about.number) : BACKUP_KEEP;
+    char room[160];
+    (void)snprintf(room, sizeof room,
+                   "the disk has room for only %" PRIu64 " backups, so the oldest went early: "
+                   "free some space, or accept fewer with --keep %" PRIu64,
+                   count, count > 1 ? count - 1 : 1);
+    const struct backup_fault faults[] = {
+        {k->about.file_violations > 0, BACKUP_FILES_WARNING},
+        {k->list_lost, "the last backup's list, " BACKUP_LIST ", was damaged or missing"},
+        {k->last_is_damaged, "a file of an earlier backup is damaged, and was copied again"},
+        {k->list_lost || k->last_is_damaged,
+         "check the backup's disk, and find the damaged backups "
+         "with `tallyman verify --backup`"},
+        {k->prune_error.code != 0,
+         "an expired backup could not be removed, so erased data stays in it"},
+        {count < BACKUP_KEEP, room}};
+    backup_join_faults(faults, sizeof faults / sizeof *faults, out);
+}
+
+struct job {
+    const char *dir, *data;
+    const struct client_target *server;
+    struct backup_options options;
+    uint64_t every_ms; /* 0: it runs once */
+    bool json;
+    bool recorded; /* the status knows of this schedule */
+    int code;      /* of the last run */
+};
+
+/* False if no server has used the data directory. */
+static bool can_record(const struct job *job)
+{
+    if (backup_exists(job->data, "lock", NULL) != 1) {
+        return false;
     }
-    if (k->removed_early > 0) {
-        uint64_t count = backup_count(k->dir, k->about.number);
-        (void)snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n,
-                       "%sthe disk has room for only %" PRIu64
-                       " backups, so the oldest went early: "
-                       "free some space, or accept fewer with --keep %" PRIu64,
-                       n > 0 ? "; " : "", count, count - 1);
-    }
+    os_create_files_as_owner_of(job->data);
+    return true;
 }
 
 /* For the server's status. A read-only directory, such as a snapshot, is no fault. */
-static void record(const struct backup *k, const struct backup_schedule *s, uint64_t started_ms,
-                   const char *failure, const char *warning)
+static void record(const struct backup *k, const struct job *job, const char *failure,
+                   const char *warning)
 {
     struct err e = {0};
-    if (backup_exists(k->data, "lock", NULL) != 1) {
-        return; /* no server has used it */
+    const struct backup_success success = {.target = job->dir,
+                                           .started_ms = k->about.started_ms,
+                                           .previous_ms = k->last.started_ms,
+                                           .every_ms = job->every_ms,
+                                           .warning = warning};
+    if (!can_record(job)) {
+        return;
     }
-    os_create_files_as_owner_of(k->data);
     if (k->named) {
         backup_remember_disk(k);
     }
-    int r = failure != NULL ? backup_record_failure(k->data, BACKUP_LOCAL, s->dir, failure, &e)
-                            : backup_record_success(k->data, BACKUP_LOCAL, s->dir, started_ms,
-                                                    backup_schedule_stale_ms(s), warning, &e);
+    int r = failure != NULL ? backup_record_failure(k->data, job->dir, failure, &e)
+                            : backup_record_success(k->data, &success, &e);
     if (r != 0 && os_check_writable_directory(k->data) == 0) {
         output_error(VERB, "the status will not show this %s: %s",
                      failure != NULL ? "failure" : "backup", e.text);
     }
 }
 
-static int run(struct backup_schedule *s, const struct backup_options *how, bool json)
+/* An incomplete backup is its period's too: a retry would find the same fault. */
+static bool run(void *ctx)
 {
     static struct backup b; /* paths: large */
+    struct job *job = ctx;
     struct err e = {0};
-    uint64_t started_ms = os_clock_real_ms();
     int code = EXIT_DONE;
-    int r = backup_run(&b, s->data, s->dir, s->server, how, &e);
+    int r = backup_run(&b, job->data, job->dir, job->server, &job->options, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);
         code = backup_exit_code(r);
     } else {
-        if (json) {
+        if (job->json) {
             print_json(&b);
         } else {
             print_lines(&b);
@@ -166,34 +190,56 @@ static int run(struct backup_schedule *s, const struct backup_options *how, bool
     if (r == 0) {
         describe_faults(&b, warning);
     }
-    s->failures = code == EXIT_DONE ? 0 : s->failures + 1;
-    if ((r != ERR_USAGE || s->every_ms != 0) && r != ERR_LOCKED) { /* nobody watches a schedule */
-        record(&b, s, started_ms,
-               r != 0                  ? e.text
-               : code == EXIT_LEFT_OUT ? left_out
-                                       : NULL,
-               warning);
+    if ((r != ERR_USAGE || job->every_ms != 0) && r != ERR_LOCKED) { /* nobody watches a schedule */
+        record(&b, job, r != 0 ? e.text : code == EXIT_LEFT_OUT ? left_out : NULL, warning);
+        job->recorded = true;
     }
     if (warning[0] != '\0') {
         output_error(VERB, "%s", warning);
     }
-    if (r == 0 && b.about.file_violations > 0) {
-        code = EXIT_LEFT_OUT;
-    }
+    job->code = r == 0 && b.about.file_violations > 0 ? EXIT_LEFT_OUT : code;
     backup_free(&b);
-    return code;
+    return r == 0;
 }
 
-static int run_on_schedule(struct backup_schedule *s, struct backup_options *how, bool json)
+/* The schedule goes by the directory's latest backup, so a restart makes no extra one. Another
+ * instance's does not count: the run must say at once that the data directory does not continue
+ * it. */
+static uint64_t ms_until_due(void *ctx)
 {
-    int code;
-    how->served = true;
-    backup_schedule_announce(s);
-    do {
-        backup_schedule_wait(s);
-        code = run(s, how, json);
-    } while (output_flush());
-    return code;
+    struct job *job = ctx;
+    struct backup_about last;
+    struct backup_entry key;
+    struct err e = {};
+    if (!backup_find_entry(job->dir, 0, BACKUP_HEAD_KEY, &last, &key) ||
+        backup_verify_file(job->data, &key, &e) == ERR_CORRUPT) {
+        return 0;
+    }
+    uint64_t left_ms = backup_schedule_ms_left(last.started_ms, job->every_ms);
+    /* The status must not wait for a run to learn of a new interval. */
+    if (left_ms > 0 && !job->recorded && can_record(job)) {
+        uint64_t good_ms = strcmp(last.engine, "left_out") != 0 ? last.started_ms : 0;
+        job->recorded =
+            backup_record_schedule(job->data, job->dir, good_ms, job->every_ms, &e) == 0;
+    }
+    return left_ms;
+}
+
+static int back_up_to_directory(struct job *job)
+{
+    job->options.served = job->every_ms != 0;
+    if (job->every_ms == 0) {
+        (void)run(job);
+    } else {
+        backup_schedule_run(&(struct backup_schedule){.data = job->data,
+                                                      .server = job->server,
+                                                      .every_ms = job->every_ms,
+                                                      .needs_server = true,
+                                                      .run = run,
+                                                      .ms_until_due = ms_until_due,
+                                                      .ctx = job});
+    }
+    return job->code;
 }
 
 struct request {
@@ -227,22 +273,17 @@ static int dispatch(const char *location, struct request *q)
         return EXIT_USAGE;
     }
     if (q->offsite.target.url == NULL) {
-        struct backup_schedule s = {.dir = location,
-                                    .data = data,
-                                    .server = &q->server,
-                                    .every_ms = q->offsite.every_s * 1000};
-        if (!backup_location_check_new(VERB, location)) {
-            return EXIT_USAGE;
-        }
-        return s.every_ms != 0 ? run_on_schedule(&s, &q->local, q->json)
-                               : run(&s, &q->local, q->json);
+        struct job job = {.dir = location,
+                          .data = data,
+                          .server = &q->server,
+                          .options = q->local,
+                          .every_ms = q->offsite.every_s * 1000,
+                          .json = q->json};
+        return backup_location_check_new(VERB, location) ? back_up_to_directory(&job) : EXIT_USAGE;
     }
     q->offsite.options.replace = q->local.replace;
     q->offsite.options.scheduled = q->offsite.every_s != 0;
     q->offsite.target.retry_s = q->server.retry_s;
-    if (q->offsite.options.scheduled) {
-        backup_schedule_let_server_start(data, &q->server);
-    }
     return backup_offsite(&q->offsite, data, &q->server, q->json);
 }
 
@@ -256,8 +297,8 @@ int verb_backup(int argc, char **argv)
         OPTION_TEXT("token-file", &q.server.token_file, "FILE",
                     "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"),
         OPTION_U64("keep", &q.local.keep, "N", 1, 10000,
-                   "retain the latest N backups; DIR remembers the number (at first 7, or as many "
-                   "as fit)"),
+                   "retain the latest N backups; DIR remembers the number (at first 7, which also "
+                   "retains the last of each of 7 days)"),
         OPTION_SWITCH(
             "replace", &q.local.replace,
             "back up even if data was lost since the latest backup, or DIR has a new disk"),
@@ -283,7 +324,7 @@ int verb_backup(int argc, char **argv)
                  "Later runs skip unchanged files. They refuse a data directory that belongs to\n"
                  "another instance or has lost data that the latest backup holds, and a DIR whose\n"
                  "disk is not mounted.\n"
-                 "Exit code 3: the copy or the latest backup is damaged.\n"
+                 "Exit code 3: the copied data is damaged.\n"
                  "Exit code 4: the backup is incomplete: it leaves out damaged files or the "
                  "engine's data.\n",
         ARG_OPTIONS(options),

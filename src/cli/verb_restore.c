@@ -1,4 +1,6 @@
 /* tallyman restore: a new data directory of a backup, with every sink paused (backup/backup.h). */
+#include <stdio.h>
+
 #include "backup/offsite/offsite.h"
 #include "backup/server_reserve.h"
 #include "cli/backup_location.h"
@@ -9,7 +11,7 @@
 #include "config/config.h"
 #include "term/args.h"
 #include "term/output.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 #define VERB "restore"
 
@@ -26,7 +28,15 @@ static bool lacks_engine(const struct restore_result *t)
 static bool is_incomplete(const struct restore_result *t)
 {
     return lacks_decisions(t) || t->inherits_review || lacks_engine(t) ||
-           t->about.file_violations > 0;
+           t->about.file_violations > 0 || t->damaged > 0;
+}
+
+/* The path after `path`, or the first. nullptr follows the last. */
+static const char *next_damaged(const struct restore_result *t, const char *path)
+{
+    size_t at = path == nullptr ? 0 : (size_t)(path - t->damaged_paths.ptr) + strlen(path) + 1;
+
+    return at < t->damaged_paths.len ? t->damaged_paths.ptr + at : nullptr;
 }
 
 static void print_json(const struct restore_result *t, const char *data, bool verified)
@@ -44,6 +54,12 @@ static void print_json(const struct restore_result *t, const char *data, bool ve
                t->about.engine, (unsigned long long)t->about.captured);
     backup_put_held(&b, &t->about.held);
     restore_summary_put_json(&b, t, data);
+    jw_array(&b, "damaged_files");
+    for (const char *path = next_damaged(t, nullptr); path != nullptr;
+         path = next_damaged(t, path)) {
+        jw_cstr(&b, nullptr, path);
+    }
+    jw_end_array(&b);
     buf_printf(&b, ",\"incomplete\":%s}\n", is_incomplete(t) ? "true" : "false");
     output_put(buf_slice(&b));
     buf_free(&b);
@@ -77,7 +93,7 @@ static void report_events(const struct backup_about *a)
 static void report_decisions(const struct restore_result *t, uint64_t undo_from_ms)
 {
     const struct carried *c = &t->carried;
-    bool complete = t->newest != 0 && t->unreviewed.code == 0;
+    bool complete = t->newest_is_intact;
     char start[RESTORE_START_BYTES];
 
     if (complete || c->keys + c->events + c->ids + c->payloads != 0) {
@@ -144,6 +160,17 @@ static void report_incomplete(const struct restore_result *t, const char *data)
                      "history is cut. `tallyman verify` names any such files, and an earlier "
                      "backup may have what is missing");
     }
+    for (const char *path = next_damaged(t, nullptr); path != nullptr;
+         path = next_damaged(t, path)) {
+        output_error(VERB, "incomplete: %s is damaged or missing in the backup", path);
+    }
+    if (t->damaged > 0) {
+        output_error(
+            VERB,
+            "damaged files that were not restored: %llu. Copy each to that path in %s from "
+            "another backup, or start the server and run `tallyman park give-up ID`",
+            (unsigned long long)t->damaged, data);
+    }
     if (t->inherits_review) {
         output_error(VERB,
                      "incomplete: this backup was made after an incomplete restore, so revoked "
@@ -156,8 +183,14 @@ static void report_incomplete(const struct restore_result *t, const char *data)
     }
     output_error(VERB, "incomplete: cannot carry forward from the newest backup: %s",
                  t->unreviewed.text);
-    output_error(VERB, "keys that were revoked after this backup may work again, and data that "
-                       "was erased or deleted may be back");
+    char since[40] = "this backup";
+    if (t->newest_is_intact) {
+        (void)snprintf(since, sizeof since, "backup %llu", (unsigned long long)t->newest);
+    }
+    output_error(VERB,
+                 "keys that were revoked after %s may work again, and data that "
+                 "was erased or deleted may be back",
+                 since);
     if (t->unreviewed.code != ERR_CORRUPT && t->unreviewed.code != ERR_REFUSED) {
         output_error(VERB,
                      "if you can remove the cause or it was temporary, delete everything in %s "
@@ -184,6 +217,7 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
             restore_suggest_verified(dir, bucket, number);
         }
         summary_free(&result.summary);
+        buf_free(&result.damaged_paths);
         return backup_exit_code(r);
     }
     if (json) {
@@ -208,6 +242,7 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
     }
     report_incomplete(&result, data);
     summary_free(&result.summary);
+    buf_free(&result.damaged_paths);
     return is_incomplete(&result) ? EXIT_LEFT_OUT : EXIT_DONE;
 }
 
@@ -238,13 +273,13 @@ int verb_restore(int argc, char **argv)
             "Deliveries\n"
             "are paused until `tallyman sinks resume`. An interrupted restore can be repeated.\n"
             "Erasures, deletions, revocations, public keys, page groups and exclusions are\n"
-            "carried forward from the newest backup. The output ends with the projects and\n"
-            "settings that differ there, and the commands that resume everything.\n"
+            "carried forward from the newest intact backup. The output ends with the projects\n"
+            "and settings that differ there, and the commands that resume everything.\n"
             "It leaves the disk reserve of a server that runs next to DIR or on TALLYMAN_DATA.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
-            "Exits with 3 if a file of the backup is missing or was modified.\n"
-            "Exits with 4 if DIR is usable but incomplete: the backup left out damaged files or\n"
-            "the engine's data, or later erasures, deletions and revocations could not be\n"
+            "Exits with 3 if a database, the history or the events of the backup are damaged.\n"
+            "Exits with 4 if DIR is usable but incomplete: uploads are damaged, the backup left\n"
+            "out the engine's data, or later erasures, deletions and revocations could not be\n"
             "carried forward, by this restore or by an unreviewed one before the backup.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,

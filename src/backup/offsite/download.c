@@ -18,7 +18,8 @@ struct download {
     struct backup_reader ahead;
     struct buf index; /* of the file that `ahead` returned last */
     size_t index_at;
-    unsigned ready, taken; /* blocks of the batch */
+    unsigned ready, taken;             /* blocks of the batch */
+    struct offsite_file_reader singly; /* it has a bucket once a restore has met damage */
     struct progress progress;
     uint64_t bytes;
     bool engine_only;   /* the stream skips all other files */
@@ -83,6 +84,24 @@ static int read_block(void *ctx, const struct backup_entry *file, uint64_t at, s
                : err_set(e, ERR_CORRUPT, "a block of %.200s has the wrong size", file->path);
 }
 
+/* A batch spans files, so its error does not say which one is damaged. From the first such error
+ * on, each file is read alone. */
+static int read_for_restore(void *ctx, const struct backup_entry *file, uint64_t at,
+                            struct slice *out, struct err *e)
+{
+    struct download *d = ctx;
+
+    if (d->singly.bucket == nullptr) {
+        int r = read_block(d, file, at, out, e);
+        if (r != ERR_CORRUPT) {
+            return r;
+        }
+        d->bucket->batch_count = 0;
+        d->singly.bucket = d->bucket;
+    }
+    return offsite_file_read(&d->singly, file, at, out, e);
+}
+
 static int begin(struct download *d, uint64_t number, struct backup_about *about, struct err *e)
 {
     int r = snapshot_get(d->bucket, number, &d->snapshot, e);
@@ -104,7 +123,7 @@ static int end(struct download *d, int r, struct err *e)
         r = err_set(e, ERR_NOT_FOUND,
                     "the backup expired while it was being read; use a later one");
     }
-    if (r == ERR_CORRUPT) {
+    if (r == ERR_CORRUPT || (r == 0 && d->singly.bucket != nullptr)) {
         offsite_report_damage(d->bucket, d->snapshot.number);
     }
     d->bucket->batch_count = 0;
@@ -112,6 +131,7 @@ static int end(struct download *d, int r, struct err *e)
     snapshot_free(&d->snapshot);
     backup_reader_close(&d->ahead);
     buf_free(&d->index);
+    buf_free(&d->singly.index);
     return r;
 }
 
@@ -147,13 +167,17 @@ int offsite_restore(const struct offsite_target *from, uint64_t number, const ch
     }
     r = begin(&d, number, &about, e);
     if (r == 0) {
-        const struct restore_source source = {
-            .list = d.snapshot.list, .read = read_block, .finish = record_origin, .ctx = &d};
+        char name[OFFSITE_NAME_BYTES];
+        const struct restore_source source = {.name = name,
+                                              .list = d.snapshot.list,
+                                              .read = read_for_restore,
+                                              .finish = record_origin,
+                                              .ctx = &d};
+        offsite_name(from, name);
         struct offsite_newest newest;
         offsite_newest_open(&newest, d.bucket, number);
         r = restore_run_from(&source, &newest.backup, data, options, out, e);
         fill_start(&out->about.started_ms, &d.snapshot);
-        fill_start(&out->newest_started_ms, &newest.snapshot);
         offsite_newest_close(&newest);
         out->about.number = about.number;
     }

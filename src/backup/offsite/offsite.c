@@ -13,9 +13,11 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "backup/server_reserve.h"
+#include "base/text.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -37,6 +39,15 @@ struct run {
     char copy_dir[BACKUP_FULL_MAX];
     int lock;
 };
+
+void offsite_name(const struct offsite_target *target, char out[OFFSITE_NAME_BYTES])
+{
+    struct slice url = slice_cstr(target->url), host = text_url_authority(target->endpoint);
+
+    url.len -= url.ptr[url.len - 1] == '/';
+    (void)snprintf(out, OFFSITE_NAME_BYTES, "%.*s at %.*s", (int)url.len, url.ptr, (int)host.len,
+                   host.ptr);
+}
 
 /* Takes the lock, and only then reads the state for use. */
 static int open_state(struct run *run, struct err *e)
@@ -139,10 +150,17 @@ static int follow_latest(struct run *run, struct err *e)
                                       .keep_days = options->keep_days_given ? options->keep_days
                                                    : r == 0                 ? latest.keep_days
                                                                             : DEFAULT_KEEP_DAYS};
+    run->out->previous_ms = r == 0 ? latest.started_ms : 0;
     if (claim != CLAIM_NONE) {
         memcpy(run->previous, latest.digest, SHA256_LEN);
         memcpy(state->last, latest.digest, SHA256_LEN);
         r = claim == CLAIM_RESTORED && !options->replace ? check_resumed(run, e) : 0;
+    } else if (r == ERR_CORRUPT && state->number != 0 && latest.number == state->number) {
+        /* This directory wrote it, and the local copy still shows whether data was lost since. */
+        run->snapshot.verified = state->verified;
+        run->snapshot.keep_days = options->keep_days_given ? options->keep_days : state->keep_days;
+        run->out->faults |= FAULT_DAMAGED;
+        r = 0;
     } else if (r == 0 || r == ERR_CORRUPT) {
         r = options->replace ? 0 : refuse(run, &latest, r, e);
     } else if (r == ERR_NOT_FOUND && latest.number == 0) {
@@ -224,6 +242,9 @@ static int commit(struct run *run, struct err *e)
         return r;
     }
     memcpy(state->last, state->next, SHA256_LEN);
+    state->number = run->snapshot.number;
+    state->verified = run->snapshot.verified;
+    state->keep_days = run->snapshot.keep_days;
     state->full_ms = full ? run->out->started_ms : state->full_ms;
     state->full_runs += full;
     state->read_all = 0;

@@ -26,12 +26,17 @@ enum offsite_fault { FAULT_DAMAGED = 1, FAULT_VANISHED = 2, FAULT_UNDELETED = 4 
 struct offsite_result {
     struct backup_about about;
     uint64_t started_ms, keep_days;
+    uint64_t previous_ms; /* when the bucket's backup before this one started, or 0 */
     uint64_t sent_objects, sent_bytes, repaired_objects;
     uint64_t faults; /* found since the last full run began */
     bool full, versioned;
     bool list_half_full;    /* of snapshot_list_max */
     struct err prune_error; /* the backup is committed regardless */
 };
+
+/* What the status calls a bucket. Two providers may have one of the same name. */
+#define OFFSITE_NAME_BYTES 2048
+void offsite_name(const struct offsite_target *target, char out[OFFSITE_NAME_BYTES]);
 
 /* The errors of backup_run and of the S3 client. After a failure, earlier backups are intact. */
 int offsite_backup(const struct offsite_target *to, const char *data,
@@ -68,6 +73,7 @@ struct offsite_state {
     /* Digests of the snapshot that it last wrote or was restored from, and of one that it was about
      * to write. The bucket's latest must be one of them. */
     uint8_t last[SHA256_LEN], next[SHA256_LEN];
+    uint64_t number, verified, keep_days; /* of the one that it last wrote, or 0 */
     uint64_t full_ms;   /* when the last full run started; 0: the next run must be one */
     uint64_t full_runs; /* selects the objects to read back */
     uint64_t backups;   /* that the bucket had after the last run, or a lower bound */

@@ -9,7 +9,7 @@
 #include "os/os.h"
 #include "json/field.h"
 
-#define STATE_MAX    512
+#define STATE_MAX    1024
 #define PLACE_LENGTH (sizeof "remote-" - 1 + 16)
 
 static void name_files(struct offsite_state *s, const struct bucket *b)
@@ -51,6 +51,9 @@ static int load(struct offsite_state *s, const char *dir, const char *file, stru
     struct slice object = slice_of(text, (size_t)n);
     bool ok = get_digest(object, "last", s->last) && get_digest(object, "next", s->next);
     s->full_ms = ok ? json_u64_or_zero(object, "full_ms") : 0;
+    s->number = ok ? json_u64_or_zero(object, "number") : 0;
+    s->verified = json_u64_or_zero(object, "verified");
+    s->keep_days = json_u64_or_zero(object, "keep_days");
     s->full_runs = json_u64_or_zero(object, "full_runs");
     s->backups = json_u64_or_zero(object, "backups");
     s->reports = json_u64_or_zero(object, "reports");
@@ -82,9 +85,10 @@ int offsite_state_save(const struct offsite_state *s, struct err *e)
     (void)snprintf(text, sizeof text,
                    "{\"last\":\"%.64s\",\"next\":\"%.64s\",\"full_ms\":%" PRIu64
                    ",\"full_runs\":%" PRIu64 ",\"backups\":%" PRIu64 ",\"reports\":%" PRIu64
-                   ",\"faults\":%" PRIu64 ",\"read_all\":%" PRIu64 "}\n",
+                   ",\"faults\":%" PRIu64 ",\"read_all\":%" PRIu64 ",\"number\":%" PRIu64
+                   ",\"verified\":%" PRIu64 ",\"keep_days\":%" PRIu64 "}\n",
                    last, next, s->full_ms, s->full_runs, s->backups, s->reports, s->faults,
-                   s->read_all);
+                   s->read_all, s->number, s->verified, s->keep_days);
     return os_replace_in(s->dir, s->file, slice_cstr(text), e);
 }
 

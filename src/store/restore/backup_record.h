@@ -1,5 +1,6 @@
-/* backup_record: how the last backups of a data directory went. `tallyman backup` runs in another
- * process, so it leaves one small file for each kind, which the server reads. */
+/* backup_record: how the backups to each target went. A target is a directory or a bucket.
+ * `tallyman backup` runs in another process, so it leaves one small file for each target in
+ * DATA/backups, which the server reads. */
 #ifndef STORE_BACKUP_RECORD_H
 #define STORE_BACKUP_RECORD_H
 
@@ -13,15 +14,27 @@
 
 enum backup_place { BACKUP_LOCAL, BACKUP_OFFSITE, BACKUP_PLACES };
 
-/* `target` is the directory or the bucket's URL, as the command named it. `stale_ms` is the age at
- * which a schedule is overdue, or 0 without a schedule. `warning` says what is wrong although the
- * backup was made, or is "". */
-int backup_record_success(const char *data, enum backup_place place, const char *target,
-                          uint64_t started_ms, uint64_t stale_ms, const char *warning,
+/* ---- backup_record.c: for the commands ---- */
+
+/* `target` is a directory as the command named it, or begins with a bucket's s3:// URL. */
+struct backup_success {
+    const char *target;
+    uint64_t started_ms;
+    uint64_t previous_ms; /* when the target's backup before this one started; 0: it had none */
+    uint64_t every_ms;    /* the time between two runs of a schedule; 0: there is none */
+    const char *warning;  /* what is wrong although the backup was made, or "" */
+};
+int backup_record_success(const char *data, const struct backup_success *run,
                           struct err *e) MUST_CHECK;
 /* Keeps the time of the last success. */
-int backup_record_failure(const char *data, enum backup_place place, const char *target,
-                          const char *cause, struct err *e) MUST_CHECK;
+int backup_record_failure(const char *data, const char *target, const char *cause,
+                          struct err *e) MUST_CHECK;
+/* For a schedule that begins before a run is due. `started_ms` is of the target's last good backup,
+ * or 0. */
+int backup_record_schedule(const char *data, const char *target, uint64_t started_ms,
+                           uint64_t every_ms, struct err *e) MUST_CHECK;
+
+/* ---- backup_status.c: for the server ---- */
 
 /* Whether a backup was ever tried, or the operator has left an empty record. */
 bool backup_record_exists(const char *data);

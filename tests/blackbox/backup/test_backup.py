@@ -388,7 +388,7 @@ def test_every_file_and_directory_is_synced_before_the_list_is_renamed(filled, w
     backup(filled.server, place, under=wrapper(trace, calls=CALLS + ",fdatasync", text=300))
     calls = parse(trace)
     *commit, record = (call for call in calls if call.name == "rename" and "/disks/" not in call.args)
-    assert len(commit) == 1 and commit[0].args.count("backup.json") == 2 and "last-local-backup" in record.args
+    assert len(commit) == 1 and commit[0].args.count("backup.json") == 2 and "/backups/" in record.args
     whole = tree(place)
     check_synced(calls, [*whole.rglob("*"), whole, place, place / "backup.json.tmp"], commit[0])
     assert any(path == str(place) and call.name == "fsync" and call.begin > commit[0].end for path, call in opened(calls))
@@ -416,15 +416,15 @@ def test_every_file_and_directory_is_synced_before_a_restore_ends(filled, workdi
     assert done.returncode == 0, done
     calls = parse(trace)
     commit, = (call for call in calls if call.name == "unlink" and call.args.endswith('/restoring"'))
-    renamed = "epoch", "paused", "last-local-backup"
+    renamed = data / "epoch", data / "paused", *data.glob("backups/*")
     request, = data.glob("requests/*.restored")
     epoch, _, _, last = (call for call in calls if call.name == "rename" and call.result == 0)
-    check_synced(calls, [p for p in data.rglob("*") if p.name not in renamed and p != request]
+    check_synced(calls, [p for p in data.rglob("*") if p not in renamed and p != request]
                  + [request.with_name(f".{request.name}")]
-                 + [data, data / "restoring", *(data / f"{name}.tmp" for name in renamed)], commit)
+                 + [data, data / "restoring", *(f"{path}.tmp" for path in renamed)], commit)
     assert "/epoch" in epoch.args
     synced = [(path, call) for path, call in opened(calls) if call.name == "fsync" and call.result == 0]
-    assert any(path == str(data) and last.end < call.begin and call.end < commit.begin for path, call in synced)
+    assert any(path == str(data / "backups") and last.end < call.begin and call.end < commit.begin for path, call in synced)
     assert any(path == str(data) and call.begin > commit.end for path, call in synced)
 
 
@@ -441,7 +441,7 @@ TAMPER = {
     "a changed database": lambda t: (flip(t / "tallyman.sqlite"), "tallyman.sqlite"),
     "a cut file": lambda t: (os.truncate(t / "journal" / "tail.ndjson", 100), "journal/tail.ndjson"),
     "a missing file": lambda t: ((t / "journal" / "manifest.jsonl").unlink(), "journal/manifest.jsonl"),
-    "a missing folder": lambda t: (shutil.rmtree(t / "receipts"), "receipts"),
+    "a missing folder": lambda t: (shutil.rmtree(t / "journal/pending"), "journal/pending"),
     "a changed list": lambda t: (flip(t.parent / "backup.json"), "backup.json"),
     "a list with a word that only its own hash covers": lambda t: (swap(t.parent / "backup.json", b'"mode":"600"', b'"mode":"640"'),
                                                                    "backup.json"),
@@ -466,7 +466,7 @@ def test_L53_a_backup_that_was_changed_or_cut_is_refused_with_its_files_name(fil
             assert served.returncode == 1 and "interrupted restore" in served.stderr, (what, served.stderr)
     upload = next(p for p in (tree_of(place) / "uploads").iterdir() if p.suffix == "" and p.stat().st_size == 200000)
     flip(upload)
-    assert f"uploads/{upload.name}" in restore(place, workdir / "target", code=3)
+    assert f"uploads/{upload.name}" in restore(place, workdir / "target", code=4)
     (place / "backup.json").unlink()
     assert "backup.json" in restore(place, workdir / "data.none", code=1)
     assert not (workdir / "data.none").exists()

@@ -14,7 +14,7 @@ import zlib
 import backup_kit
 import pytest
 from artifact_world import ENV, Artifacts
-from backup_kit import DAY_MS, IMPAIRED, Remote, append, problems, run, upload
+from backup_kit import DAY_MS, IMPAIRED, Remote, append, only_record, problems, run, upload
 from conftest import BINARY, free_port, replay_all
 from erasure_kit import holders, personal
 from real_minio import S3Relay, chosen_store
@@ -371,7 +371,7 @@ def test_a_schedule_reports_failures_and_recovers(server, remote):
         finally:
             process.kill()
     assert problems(server) == set() and server.metric("tallyman_offsite_age_seconds") > 0
-    edit(server.data / "last-offsite-backup", started_ms=int(time.time() * 1000) - 7_200_000)
+    edit(only_record(server.data), started_ms=int(time.time() * 1000) - 7_200_000)
     assert problems(server) == {("backup_stale", "offsite")}
 
 
@@ -402,52 +402,6 @@ def test_a_nearly_full_disk_fails_the_run_but_not_the_server(make_server, remote
     remote.backup(server.data)
     assert remote.restore()[1] == 3 and ("backup_failing", "offsite") not in problems(server)
     server.stop()
-
-
-def test_the_status_shows_local_backups(server, workdir):
-    assert server.get("/api/v1/status", unix=True).json["backup"] == {"age_seconds": None}
-    assert "one disk failure loses both" in server.cli("backup", str(workdir / "b"), check=0).stdout
-    assert 1 <= server.get("/api/v1/status", unix=True).json["backup"]["local"]["age_seconds"] < 600
-    edit(server.data / "last-local-backup", started_ms=int(time.time() * 1000) - 3 * DAY_MS)
-    server.cli("backup", str(workdir / "no/such/parent"), check=1)
-    wait_for(lambda: server.metric("tallyman_backup_failing") == 1)
-    assert server.metric("tallyman_backup_age_seconds") >= 3 * 86400
-    assert problems(server) == {("backup_stale", "local"), ("backup_failing", "local")}
-    server.cli("backup", str(workdir / "b"), check=0)
-    assert problems(server) == set()
-
-
-def test_a_good_backup_does_not_hide_the_failure_of_another_job(server, workdir):
-    def failures():
-        listed = server.get("/api/v1/status", unix=True).json["problems"]
-        return [json.dumps(problem) for problem in listed if problem["code"] == "backup_failing"]
-
-    def back_up(name, check):
-        done = subprocess.run([BINARY, "backup", name, "--data", server.data], cwd=workdir, capture_output=True,
-                              timeout=HANG_SECONDS)
-        assert done.returncode == check, done.stderr
-
-    for disk in "one", "two":
-        (workdir / disk).mkdir()
-        back_up(f"{workdir}/{disk}/b/", 0)
-        (workdir / disk).rename(workdir / f"absent-{disk}")
-    for name in "one/b", "two/b", "mis/typed":
-        back_up(name, 1)
-    (workdir / "absent-two").rename(workdir / "two")
-    back_up("./two//b", 0)
-    assert len(failures()) == 1 and "to one/b: " in failures()[0]
-    (workdir / "absent-one").rename(workdir / "one")
-    back_up(f"{workdir}/one/b", 0)
-    assert failures() == []
-
-    # A directory that was given up does not stay in the status.
-    (workdir / "one").rename(workdir / "absent-one")
-    back_up("one/b", 1)
-    record = server.data / "last-local-backup"
-    failed, other = json.loads(record.read_text())["targets"]
-    edit(record, targets=[failed | {"failed_ms": failed["failed_ms"] - 2 * DAY_MS}, other])
-    back_up("two/b", 0)
-    assert failures() == []
 
 
 def test_a_mistaken_operand_makes_no_directory(server, workdir):

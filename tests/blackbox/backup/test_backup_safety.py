@@ -153,12 +153,12 @@ def test_deleted_project_rows_are_no_loss(server, place):
 
 
 @pytest.mark.no_engine
-def test_a_backup_whose_list_is_lost_is_not_removed(server, place, workdir):
-    for _ in range(2):
-        backup(server.data, place)
-        (place / "backup.json").rename(workdir / "list")
-        assert_refused(server.data, place, "backup.json is missing", code=3)
-        (workdir / "list").rename(place / "backup.json")
+def test_a_backup_whose_list_is_lost_is_not_removed(server, place):
+    backup(server.data, place, "--keep", 1)
+    (place / "backup.json").unlink()
+    assert "backup.json, was damaged or missing" in backup(server.data, place, "--keep", 1).stderr
+    backup(server.data, place)
+    assert sorted(path.name for path in place.glob("tree-*")) == ["tree-000001", "tree-000003"]
 
 
 @pytest.mark.no_engine

@@ -1,11 +1,17 @@
 """Backups in a bucket of MinIO, and data to put in them."""
+import contextlib
 import itertools
 import json
+import os
 import random
+import re
+import subprocess
 
 import pytest
 from artifact_world import Artifacts
-from conftest import batch, event, tallyman
+from conftest import BINARY, batch, event, tallyman
+from waiting import wait_for
+from wrong_clock import MovingClock
 
 DAY_MS = 86_400_000
 IMPAIRED = {("backup_impaired", "offsite")}
@@ -76,4 +82,67 @@ def append(server, name, size=0):
 
 
 def problems(server):
-    return {(p["code"], p["subject"]) for p in server.get("/api/v1/status", unix=True).json["problems"]}
+    """Codes and subjects. A backup's target is given only as "local" or "offsite"."""
+    def subject(problem):
+        if not problem["code"].startswith("backup_") or not problem["subject"]:
+            return problem["subject"]
+        return "offsite" if re.search(r" at [\w.]+:\d+$", problem["subject"]) else "local"
+
+    return {(p["code"], subject(p)) for p in server.get("/api/v1/status", unix=True).json["problems"]}
+
+
+def numbers(place):
+    return sorted(int(tree.name[5:]) for tree in place.glob("tree-*"))
+
+
+def only_record(data):
+    record, = (data / "backups").iterdir()
+    return record
+
+
+@contextlib.contextmanager
+def schedule(server, place, every, env=None):
+    """Runs `backup --every`, and gives a function that reads its output."""
+    log = server.log_path.with_name("schedule.log")
+    with log.open("w") as file:
+        process = subprocess.Popen([BINARY, "backup", place, "--data", server.data, "--every", every],
+                                   stdout=file, stderr=file, env=env)
+    try:
+        yield log.read_text
+    finally:
+        process.kill()
+        process.wait()
+
+
+class Timeline:
+    """A server and its backup commands on a clock that the test moves."""
+
+    def __init__(self, make_server, workdir, env=None):
+        self.clock, self.workdir = MovingClock(workdir), workdir
+        self.env = os.environ | self.clock.env
+        self.server = make_server(env=self.clock.env | (env or {}))
+
+    def backup(self, day, place, *args, code=0):
+        self.clock.set(day)
+        return self.server.cli("backup", place, *args, check=code, env=self.env)
+
+    def wake(self, day, place, every):
+        """What a running schedule does at that time: True if it makes a backup. It keeps no state of its own."""
+        self.clock.set(day)
+        with schedule(self.server, place, every, self.env) as output:
+            wait_for(lambda: "is due at" in output() or "were unchanged" in output(), output)
+            return "were unchanged" in output()
+
+    def status(self, day):
+        self.clock.set(day)
+        return self.server.get("/api/v1/status", unix=True).json
+
+    def problems(self, day):
+        """Those of backups, each with the last part of its target's name."""
+        return {(p["code"], p["subject"].rpartition("/")[2]) for p in self.status(day)["problems"]
+                if p["code"].startswith("backup_")}
+
+    def days(self, place):
+        """When each retained backup began, oldest first."""
+        return sorted((json.loads(path.read_text())["started_ms"] / 1000 - self.clock.start) / 86400
+                      for path in place.glob("backup*.json"))

@@ -33,7 +33,10 @@ def restore(place, data, *args, code=0):
 def tree(place):
     """The latest one. The directory must hold only the retained backups."""
     listed = json.loads((place / "backup.json").read_text())
-    older = range(max(1, listed["number"] - listed.get("keep", 1) + 1), listed["number"])
+    older = list(range(max(1, listed["number"] - listed.get("keep", 1) + 1), listed["number"]))
+    for about in (json.loads(path.read_text()) for path in place.glob("backup-*.json")):
+        if listed.get("keep") == 7 and about["started_ms"] // 86_400_000 < listed["started_ms"] // 86_400_000:
+            older.append(about["number"])  # the test has run over midnight
     retained = [name for n in older for name in (f"backup-{n:06}.json", f"tree-{n:06}")]
     saved = f"backup-{listed['number']:06}.json"  # by a run that failed just before its commit
     assert {p.name for p in place.iterdir()} - {saved} == {"backup.json", "lock", listed["tree"], *retained}
