@@ -79,5 +79,8 @@ volumes:
   data:
   keys:
   files:
+  # External, so that `docker compose down -v` keeps it. Create it with `docker volume create`.
   backups:
+    external: true
+    name: ${COMPOSE_PROJECT_NAME}_backups
   certificates:

@@ -87,8 +87,8 @@ def traffic(event):
 
 
 def use_image(name):
-    for service in "tallyman", "backup":
-        sh(f"podman tag localhost/{name} docker.io/library/clone-{service}")
+    for image in "clone-tallyman", "clone-backup", "tallyman-tallyman", "tallyman-backup":
+        sh(f"podman tag localhost/{name} docker.io/library/{image}")
 
 
 def backups():
@@ -111,6 +111,9 @@ def check_start():
     eventually(backups, "the first backup")
     sh(blocks("Create a project")[0])
     sh("docker compose down -v")
+    assert sh("podman volume ls -q").split() == ["tallyman_backups"]
+    assert "backup 1 of" in sh("docker compose run --rm backup restore /var/backups/tallyman --list")
+    sh("docker compose down -v; echo TALLYMAN_HOST=tally.localhost >.env")  # as the last release began
 
 
 def check_update():

@@ -27,11 +27,17 @@ def place(workdir):
     return workdir / "backups"
 
 
+def put_back(server, database):
+    (server.data / "tallyman.sqlite").write_bytes(database)
+    (server.data / "queue-mark").unlink(missing_ok=True)
+
+
 def with_bad_sector(workdir, path, *args):
     strace = wrapper(workdir / "trace", "pread64:error=EIO", paths=[path], calls="pread64")
     return subprocess.run([*strace, BINARY, *args], capture_output=True, text=True, timeout=HANG_SECONDS)
 
 
+@pytest.mark.costly
 @pytest.mark.privileged
 def test_whichever_file_is_damaged_on_a_full_disk_a_new_backup_is_made(mounts, make_server, workdir):  # noqa: F811
     disk = mounts.mount(workdir / "disk", mounts.image("disk", mib=8))
@@ -98,7 +104,7 @@ def test_a_damaged_list_lets_no_loss_through(server, place, earlier, lost):
     server.cli("backup", place, check=0)
     flip(place / "backup.json")
     if lost == "events":
-        (server.data / "tallyman.sqlite").write_bytes(older)
+        put_back(server, older)
     elif lost == "history":
         (server.data / "journal/tail.ndjson").write_bytes(b"")
     else:
@@ -120,7 +126,7 @@ def test_a_damaged_database_lets_no_loss_through(server, place):
     for _ in range(2):
         server.cli("backup", place, check=0)
     (place / "tree-000002/tallyman.sqlite").write_bytes(b"damaged")
-    (server.data / "tallyman.sqlite").write_bytes(older)
+    put_back(server, older)
     assert "lacks captured events" in server.cli("backup", place, check=1).stderr
 
 
@@ -168,10 +174,10 @@ def test_a_restore_leaves_out_only_the_damaged_file(make_server, place, workdir)
         assert (restored.data / "uploads" / whole.id).read_bytes() == whole.content
         restored.cli("sinks", "resume", check=0)
         shutil.copytree(place, workdir / f"b{number}")
-        done = restored.cli("backup", workdir / f"b{number}")
-        g = restored.cli("park", "give-up", partial.id if partial.id in name.name else accepted.id)
-        print(name, done.returncode, "GIVEUP", g.returncode, g.stderr.strip(), "VERIFY", [l for l in tallyman("verify", "--data", restored.data).stdout.splitlines() if "violation" in l])
-        assert done.returncode in (0, 4), (name, done.stderr)
+        assert restored.cli("backup", workdir / f"b{number}").returncode in (0, 4)  # no --replace is needed
+        if partial.id not in name.name:
+            restored.cli("artifact", "delete", accepted.id, "--yes", "--wait", check=0)
+            restored.cli("verify", check=0)
         restored.stop()
 
 
@@ -288,15 +294,13 @@ def test_a_deletion_during_a_backup_spoils_neither(make_server, place, workdir, 
     server.cli("project", "create", "films", "--directory", workdir / "out", check=0)
     (workdir / "film").write_text("content")
     server.cli("put", "films", workdir / "film", check=0)
-    server.settle()
+    wait_for(lambda: "verified" in server.cli("deliveries", "--project", "films", check=0).stdout)
     (server.data / "proofs").mkdir(exist_ok=True)
     strace = wrapper(workdir / "trace", "openat:signal=STOP:when=1", paths=[server.data / stop_at], calls="openat")
     with subprocess.Popen([*strace, BINARY, "backup", place, "--data", server.data]) as backup:
         try:
             wait_for(lambda: (workdir / "trace").exists() and "stopped by SIGSTOP" in (workdir / "trace").read_text())
-            server.cli("project", "delete", "films", "--yes", "--wait", "1")
-            wait_for((server.data / "deleted-projects/films").exists)
-            wait_for(lambda: "no backup is running" in server.cli("project", "delete", "films", "--yes", "--wait", "1").stderr)
+            wait_for(lambda: "local_files" in server.cli("project", "delete", "films", "--yes", "--wait", "1").stdout)
         finally:
             backup.send_signal(signal.SIGCONT)
         assert backup.wait(HANG_SECONDS) == 0

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 from artifact_world import ENV
-from backup_kit import append, problems, run, upload
+from backup_kit import Timeline, append, numbers, problems, run, upload
 from backup_world import flip
 from file_systems import mounts  # noqa: F401
 from mutation_client import Client
@@ -19,10 +19,6 @@ def place(workdir):
     return workdir / "backups"
 
 
-def numbers(place):
-    return sorted(int(tree.name[5:]) for tree in place.glob("tree-*"))
-
-
 def fill(disk):
     with open(disk / "filler", "ab", buffering=0) as file:
         for size in 1 << 20, 1 << 10:
@@ -32,9 +28,11 @@ def fill(disk):
 
 
 @no_engine
-def test_seven_are_kept_unless_the_directory_was_told_otherwise(server, place):
+def test_seven_are_kept_unless_the_directory_was_told_otherwise(make_server, place, workdir):
+    time = Timeline(make_server, workdir)
+    server = time.server
     for _ in range(9):
-        report = json.loads(server.cli("backup", place, "--json", check=0).stdout)
+        report = json.loads(time.backup(0.5, place, "--json").stdout)
     assert (report["keep"], numbers(place)) == (7, [3, 4, 5, 6, 7, 8, 9])
     server.cli("backup", place, "--keep", "1", check=0)
     server.cli("backup", place, check=0)
