@@ -255,7 +255,7 @@ bool backup_lineage_refused(const char *dir, const char *tree, const char *data)
 bool backup_lineage_needs(const char *tree, const char *data, const char *name);
 
 /* ---- backup_verify.c: each returns ERR_CORRUPT for the first violation ---- */
-/* Whether this failure to read a backup's file means that the file is lost, as with a bad sector. */
+/* Whether this failure to read a backup's file means that it is lost, as on a bad sector. */
 bool backup_is_damage(int r, const struct err *e);
 /* Whether a backup can do without this file: it is an upload or one of its records. */
 bool backup_is_dispensable(const char *path);
@@ -321,7 +321,8 @@ void backup_retain_replaced(struct backup *b, uint64_t number);
 bool backup_precedes_loss(const struct backup_about *older, const struct backup_about *next);
 
 /* ---- backup_lost_list.c ---- */
-/* Sets `list_lost`, `unlisted` and the new number. *readable is the newest backup with a list, or 0. */
+/* Sets `list_lost`, `unlisted` and the new number. *readable is the newest backup that has a list,
+ * or 0. */
 int backup_survey_lost_list(struct backup *b, uint64_t *readable, struct err *e) MUST_CHECK;
 /* ERR_REFUSED if `newer` has lost something that the unlisted tree holds. */
 int backup_compare_unlisted(const struct backup *b, const char *newer, bool *count_fell,
@@ -385,8 +386,8 @@ struct restore_result {
 };
 /* Makes `data` of a backup (number 0: the latest), paused. ERR_USAGE: data exists, or lies in the
  * backup, or the backup is from after undo_from_ms. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged
- * backup, apart from uploads; e->text names the file. After another failure the restore may be repeated; until it has
- * ended no server takes the directory. */
+ * backup, apart from uploads; e->text names the file. After another failure the restore may be
+ * repeated; until it has ended no server takes the directory. */
 int restore_run(const char *dir, uint64_t number, const char *data,
                 const struct restore_options *options, struct restore_result *out,
                 struct err *e) MUST_CHECK;

@@ -435,7 +435,11 @@ static int choose_backup(struct carry *c, struct err *e)
         c->takes_part = n->number == 0;
         if (c->takes_part) {
             n->seek(n, UINT64_MAX);
-            return n->number != 0 ? attempt(c, e) : 0;
+            r = n->number != 0 ? attempt(c, e) : 0;
+            if (c->fault.code == 0) { /* the failure has passed */
+                c->out->unreviewed = c->fault;
+            }
+            break;
         }
         r = attempt(c, e);
     }

@@ -130,8 +130,8 @@ def test_damaged_and_missing_objects_are_reported_and_sent_again(server, remote,
     remote.verify("--number", 1)
 
     remote.bucket.put(remote.keys("backups/")[-1], b"damaged")
-    assert "--replace" in remote.fails(server.data, code=3)
-    assert remote.restore("--number", 2, code=4)[1] == 1
+    older, events = remote.restore("--number", 2, code=4)
+    assert events == 1 and "--replace" in remote.fails(older, code=3)  # it did not write the damaged one
     assert remote.backup(server.data, "--replace")["number"] == 4
 
 
