@@ -344,6 +344,7 @@ int verb_put(int argc, char **argv)
             "refused (do not retry), deleted, file or session (see the message).\n"
             "A folder's file that was deleted on the server gets no receipt and is not sent;\n"
             "only with --verified does it make the exit code 1.\n"
+            "--verified looks for files that were delivered earlier by name and size only.\n"
             "If the server no longer has a partial upload, the file is sent from the beginning.\n"
             "Unfinished uploads and the files of folders are recorded in\n"
             "$XDG_STATE_HOME/tallyman/uploads, or else in ~/.local/state/tallyman/uploads.\n",

@@ -135,7 +135,9 @@ static int run(struct resume *r, const struct args *args)
 
     left = left == 0 && put_state_exists(s) ? put_state_open(s, true, &e) : left;
     left = left != 0 ? left : put_import_sessions(s, VERB, &e);
-    if (left < 0 || put_command_list(s, &r->commands, &e) != 0) {
+    size_t unsaved = 0;
+    if (left < 0 || put_command_list(s, &r->commands, &e) != 0 ||
+        (args->operand_count == 0 && put_command_report_unsaved(s, &unsaved, &e) != 0)) {
         output_error(VERB, "%s", e.text);
         return EXIT_FAILED;
     }
@@ -148,7 +150,8 @@ static int run(struct resume *r, const struct args *args)
         done = resume_commands(r, false, NULL);
         /* Last, because the uploads and waits above can take hours. */
         done = resume_commands(r, true, NULL) && done;
-        done = done && left == 0 && !s->was_reset && put_spool_report_all(s->dir) == 0;
+        done =
+            done && left == 0 && unsaved == 0 && !s->was_reset && put_spool_report_all(s->dir) == 0;
     }
     int64_t pending = end_commands(r);
     if (pending > 0) {

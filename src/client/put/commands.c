@@ -103,6 +103,12 @@ static int expire_folder(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return r != 0 ? r : run(ctx, "DELETE FROM folders WHERE id = ?1", SQL_ARGS(SQL_INT(id)), e);
 }
 
+static int set_examining(struct put_state *s, const struct put_folder *f, bool on, struct err *e)
+{
+    return run(s, "UPDATE folders SET examining = ?2 WHERE key = ?1",
+               SQL_ARGS(TEXT(f->key), SQL_INT(on)), e);
+}
+
 int put_command_open_folders(struct put_state *s, const struct put_target *target,
                              struct put_files *files, struct err *e)
 {
@@ -115,6 +121,7 @@ int put_command_open_folders(struct put_state *s, const struct put_target *targe
 
         if (f->is_whole) {
             r = put_state_add_folder(s, target, f, e);
+            r = r != 0 ? r : set_examining(s, f, true, e);
             r = r != 0 ? r
                        : each(s,
                               "SELECT name, missing_since_day FROM files"
@@ -202,10 +209,12 @@ static int want_files(struct put_state *s, const struct put_files *files, struct
     int r = 0;
 
     for (size_t i = 0; r == 0 && i < files->count; i++) {
-        const struct put_file *f = &files->item[i];
+        struct put_file *f = &files->item[i];
         bool is_sent = f->verdict == PUT_UNASKED || f->verdict == PUT_SEND;
 
-        if (!f->is_unrecorded && (is_sent || f->is_unfinished)) {
+        f->is_unfinished =
+            !f->is_unrecorded && (f->is_unfinished || is_sent || put_file_is_unconfirmed(f));
+        if (f->is_unfinished) {
             r = put_state_want(s, f, i, !is_sent || f->has_upload, e);
         }
     }
@@ -223,10 +232,12 @@ int put_command_begin(struct put_state *s, const struct put_target *target,
     for (struct put_folder *f = files->folders; r == 0 && takes_over && f != nullptr; f = f->next) {
         r = put_state_add_folder(s, target, f, e);
         if (r == 0 && f->is_whole) {
-            r = each(s,
-                     "SELECT DISTINCT command FROM files INDEXED BY files_command"
-                     " WHERE command <> 0 AND folder = {{folder}}",
-                     SQL_ARGS(TEXT(f->key)), note_command, s, e);
+            r = set_examining(s, f, false, e);
+            r = r != 0 ? r
+                       : each(s,
+                              "SELECT DISTINCT command FROM files INDEXED BY files_command"
+                              " WHERE command <> 0 AND folder = {{folder}}",
+                              SQL_ARGS(TEXT(f->key)), note_command, s, e);
         }
     }
     r = r != 0 ? r : want_files(s, files, e);
@@ -300,6 +311,26 @@ int put_command_list(struct put_state *s, struct buf *out, struct err *e)
                                    "SELECT DISTINCT command, verified FROM files"
                                    " WHERE command <> 0 ORDER BY 1, 2",
                                    nullptr, add_command, out, e);
+}
+
+static int report_examining(void *ctx, struct sqlite3_stmt *row, [[maybe_unused]] struct err *e)
+{
+    if (os_stat(text_of(row, 0), &(struct os_stat){}) == 0) {
+        output_error("resume",
+                     "%s: a put is still reading this folder, or was killed before it had saved "
+                     "its list; in that case, repeat it",
+                     text_of(row, 0));
+        ++*(size_t *)ctx;
+    }
+    return 0;
+}
+
+int put_command_report_unsaved(struct put_state *s, size_t *count, struct err *e)
+{
+    *count = 0;
+    return s->db == nullptr ? 0
+                            : each(s, "SELECT path FROM folders WHERE examining", nullptr,
+                                   report_examining, count, e);
 }
 
 struct loading {

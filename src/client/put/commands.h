@@ -9,7 +9,7 @@
  * of folders that no longer exist and were not sent for over a year. */
 int put_command_open_folders(struct put_state *s, const struct put_target *target,
                              struct put_files *files, struct err *e) MUST_CHECK;
-/* Saves the files that are not finished. With `takes_over`, it takes the rows of the idle commands
+/* Saves the files that are not finished, and marks them so. With `takes_over`, it takes the rows of the idle commands
  * that share a file or a whole folder, and stops waiting for what that folder no longer has. */
 int put_command_begin(struct put_state *s, const struct put_target *target,
                       const struct put_files *files, bool takes_over, struct err *e) MUST_CHECK;
@@ -30,6 +30,8 @@ struct put_command {
 };
 /* Appends a struct put_command for each, the oldest first. */
 int put_command_list(struct put_state *s, struct buf *out, struct err *e) MUST_CHECK;
+/* Reports and counts the folders whose put has not reached put_command_begin. */
+int put_command_report_unsaved(struct put_state *s, size_t *count, struct err *e) MUST_CHECK;
 /* Loads the unfinished files of s->command and s->verified, or else the accepted ones that have
  * changed since. `path` may be nullptr for all. */
 int put_command_load(struct put_state *s, bool changed, const char *path, struct put_target *target,

@@ -69,6 +69,7 @@ int put_exclude_compile(const struct arg_texts *globs, struct put_exclude *out, 
         const char *glob = globs->item[out->count];
         struct buf regex = {};
 
+        out->globs[out->count] = glob;
         if (glob[strspn(glob, "/")] == '\0') {
             return err_set(e, ERR_USAGE, "the pattern is empty");
         }
@@ -105,6 +106,30 @@ bool put_exclude_matches(const struct put_exclude *exclude, const char *name, bo
     for (unsigned i = 0; i < exclude->count; i++) {
         if (regexec(&exclude->patterns[i], text, 0, nullptr, 0) == 0) {
             return true;
+        }
+    }
+    return false;
+}
+
+bool put_exclude_matches_below(const struct put_exclude *exclude, const char *root,
+                               const char *name, bool is_folder)
+{
+    char text[2 * OS_PATH_BYTES + 2];
+
+    root += root[0] == '/';
+    size_t length = strlen(root);
+    while (length > 0 && root[length - 1] == '/') {
+        length--;
+    }
+    for (unsigned i = 0; length > 0 && i < exclude->count; i++) {
+        const char *glob = exclude->globs[i] + (exclude->globs[i][0] == '/');
+
+        if (strncmp(glob, root, length) == 0 && glob[length] == '/') {
+            (void)snprintf(text, sizeof text, "/%.*s/%s%s", (int)length, root, name,
+                           is_folder ? "/" : "");
+            if (regexec(&exclude->patterns[i], text, 0, nullptr, 0) == 0) {
+                return true;
+            }
         }
     }
     return false;

@@ -10,6 +10,7 @@
 struct put_exclude {
     unsigned count;
     regex_t patterns[ARGS_TEXTS_MAX];
+    const char *globs[ARGS_TEXTS_MAX];
 };
 
 /* ERR_USAGE names the mistake. Free *out in every case. */
@@ -18,5 +19,8 @@ int put_exclude_compile(const struct arg_texts *globs, struct put_exclude *out,
 void put_exclude_free(struct put_exclude *exclude);
 /* `name` is a path within the folder. A folder's files are not matched with it, so skip them. */
 bool put_exclude_matches(const struct put_exclude *exclude, const char *name, bool is_folder);
+/* The same for the patterns that begin with `root`, which is one way to write the folder. */
+bool put_exclude_matches_below(const struct put_exclude *exclude, const char *root,
+                               const char *name, bool is_folder);
 
 #endif

@@ -57,8 +57,16 @@ struct put_file {
     bool is_unfinished; /* its row belongs to an unfinished command */
     bool is_unrecorded; /* its row belongs to a running command, and stays as it is */
     bool is_fresh;      /* this command has sent it, so its delivery cannot be an old one */
+    bool was_deleted;   /* its record is of a deleted upload; it may have been stored again since */
     bool was_sent;      /* this command has made or continued its upload */
 };
+
+/* Whether it was sent before, and the server has yet to say that it needs nothing more. */
+static inline bool put_file_is_unconfirmed(const struct put_file *file)
+{
+    return file->verdict == PUT_PENDING || file->verdict == PUT_UNKNOWN ||
+           file->verdict == PUT_UNTRIED;
+}
 
 /* Zeroed at first. Only the main thread allocates. */
 struct put_files {

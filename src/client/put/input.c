@@ -17,6 +17,7 @@ struct walk {
     struct put_folder *folder;
     char path[TUS_PATH_MAX];
     size_t root_len;
+    char root[TUS_PATH_MAX]; /* the folder as the command spells it, without a final slash */
 };
 
 static int collect_name(void *ctx, const char *name)
@@ -48,6 +49,24 @@ static void note_unreadable(struct walk *w, int failure)
     }
 }
 
+static const char *last_name(const char *operand)
+{
+    const char *slash = strrchr(operand, '/');
+
+    return slash != nullptr ? slash + 1 : operand;
+}
+
+/* The user of rsync begins a pattern with the folder's name, and that of tar with its path. */
+static bool is_entry_excluded(const struct walk *w, const char *name, bool is_folder)
+{
+    const struct put_exclude *exclude = w->in->exclude;
+
+    return put_exclude_matches(exclude, name, is_folder) ||
+           put_exclude_matches_below(exclude, last_name(w->root), name, is_folder) ||
+           put_exclude_matches_below(exclude, w->root, name, is_folder) ||
+           put_exclude_matches_below(exclude, w->folder->path, name, is_folder);
+}
+
 static int walk_folder(struct walk *w);
 
 static int walk_entry(struct walk *w)
@@ -57,7 +76,7 @@ static int walk_entry(struct walk *w)
     const int type = os_file_type(w->path);
     struct os_stat st = {.mode = (unsigned)type};
 
-    if (put_exclude_matches(in->exclude, name, type == S_IFDIR)) {
+    if (is_entry_excluded(w, name, type == S_IFDIR)) {
         in->excluded++;
         return 0;
     }
@@ -119,13 +138,6 @@ static bool is_folder(const char *operand)
     return strcmp(operand, "-") != 0 && os_stat(operand, &st) == 0 && S_ISDIR(st.mode);
 }
 
-static const char *last_name(const char *operand)
-{
-    const char *slash = strrchr(operand, '/');
-
-    return slash != nullptr ? slash + 1 : operand;
-}
-
 /* As in rsync, `put * --exclude NAME` leaves NAME out, but `NAME/` and `.` mean their contents. */
 static bool is_excluded(const struct put_input *in, const char *operand)
 {
@@ -136,7 +148,8 @@ static bool is_excluded(const struct put_input *in, const char *operand)
         return false;
     }
     if (!is_folder(operand)) {
-        return put_exclude_matches(in->exclude, name, false);
+        return put_exclude_matches(in->exclude, name, false) ||
+               put_exclude_matches(in->exclude, operand + (operand[0] == '/'), false);
     }
     /* A pattern that begins with a slash is about the folder's contents. */
     (void)snprintf(inner, sizeof inner, "/%s", name);
@@ -179,7 +192,10 @@ void put_input_add(struct put_input *in, const char *operand, const char *filena
             w.root_len--;
         }
         (void)snprintf(w.path, sizeof w.path, "%.*s", (int)w.root_len, operand);
-        note_unreadable(&w, walk_folder(&w));
+        memcpy(w.root, w.path, sizeof w.root);
+        if (w.folder != nullptr) {
+            note_unreadable(&w, walk_folder(&w));
+        }
     } else {
         if (!put_absolute(operand, path)) {
             memset(path, 'x', TUS_PATH_MAX); /* so that it fails as too long, and not as another */

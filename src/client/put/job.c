@@ -20,7 +20,7 @@ static void send_all(struct put_job *j)
     struct put_ahead *ahead = put_ahead_new(j);
 
     for (struct put_file *file = j->files.item; file < j->files.item + j->files.count; file++) {
-        if (file->verdict == PUT_UNASKED) {
+        if (put_skip_needs_name(file)) {
             put_skip_by_names(j, file);
         }
         struct put_attempt *sent =
@@ -115,6 +115,10 @@ static void count_results(struct put_job *j)
         j->failed += f->verdict == PUT_FAILED;
         j->is_all_saved = j->is_all_saved && (f->verdict != PUT_FAILED || f->is_unfinished);
     }
+    if (j->unnamed > 0) {
+        output_error(verb, "%zu more %s for the same reason", j->unnamed,
+                     j->unnamed == 1 ? "file failed" : "files failed");
+    }
     if (skipped > 0) {
         output_error(verb, "skipped %zu of %zu files, which were sent before and have not changed",
                      skipped, j->files.count);
@@ -167,10 +171,6 @@ int put_job_run(struct put_job *j, struct err *e)
         output_error(j->options->server.verb, "%s; this command cannot be resumed", why.text);
     }
     const bool is_new = !j->is_resume && j->state->idle.len == 0;
-    for (struct put_file *file = first; file < end; file++) {
-        file->is_unfinished =
-            file->is_unfinished || (file->verdict <= PUT_SEND && !file->is_unrecorded);
-    }
     send_all(j);
     if (j->verified && put_state_sync(j->state, UINT64_MAX, &why) != 0) {
         output_error(j->options->server.verb, "warning: %s", why.text);

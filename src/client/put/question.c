@@ -144,6 +144,11 @@ static bool judge(struct put_job *j, bool by_name, struct put_file *file, struct
 {
     const struct slice destination = json_raw_or_empty(answer, "destination");
 
+    if (by_name && file->verdict == PUT_DELETED &&
+        (!json_field_is(answer, "state", "accepted") ||
+         slice_eq(destination, SLICE("unchecked")))) {
+        return true;
+    }
     if (json_field_is(answer, "state", "absent")) {
         j->lost += !by_name && file->verdict == PUT_UNCHANGED;
         file->verdict = by_name || file->is_forced ? PUT_SEND : PUT_UNASKED;
@@ -155,6 +160,7 @@ static bool judge(struct put_job *j, bool by_name, struct put_file *file, struct
     }
     if (json_field_is(answer, "state", "deleted")) {
         file->verdict = PUT_DELETED;
+        file->was_deleted = !by_name && !file->is_forced;
     } else if (!take_receipt(j, file, answer)) {
         set_unknown(j, file, "the server cannot confirm it", answer);
         return true;
@@ -236,7 +242,8 @@ void put_question_finish(struct put_job *j, struct put_question *q)
         struct put_file *file = q->files[i];
 
         file->judged_ns = os_clock_mono_ns();
-        if (file->verdict != PUT_UNKNOWN && !(file->verdict == PUT_PENDING && file->is_fresh)) {
+        if (file->verdict != PUT_UNKNOWN && file->verdict != PUT_DELETED &&
+            !(file->verdict == PUT_PENDING && file->is_fresh)) {
             file->verdict = q->by_name ? PUT_SEND : PUT_UNTRIED;
         }
     }

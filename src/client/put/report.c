@@ -191,6 +191,7 @@ void put_report_verdict(struct put_job *j, struct put_file *file)
     } else if (file->verdict < PUT_DONE) {
         bool stopped = file->verdict != PUT_UNKNOWN && interrupt_came();
 
+        j->unnamed += file->verdict == PUT_UNKNOWN;
         put_report_json_error(j->options, file->shown, stopped ? PUT_CODE_STOPPED : PUT_CODE_FAILED,
                               file->verdict == PUT_UNKNOWN ? file->text
                               : stopped ? "not attempted: stopped by a signal"

@@ -166,6 +166,11 @@ static size_t json_bytes_at_most(const char *name)
     return bytes;
 }
 
+bool put_skip_needs_name(const struct put_file *file)
+{
+    return file->verdict == PUT_UNASKED || (file->verdict == PUT_DELETED && file->was_deleted);
+}
+
 void put_skip_by_names(struct put_job *j, struct put_file *first)
 {
     const struct put_file *end = j->files.item + j->files.count;
@@ -180,7 +185,8 @@ void put_skip_by_names(struct put_job *j, struct put_file *first)
          file++) {
         if (file->verdict == PUT_UNASKED && !hash_file(j, file)) {
             file->verdict = PUT_SEND;
-        } else if (file->verdict == PUT_UNASKED) {
+        } else if (put_skip_needs_name(file)) {
+            file->was_deleted = false;
             q.files[q.count++] = file;
             read_bytes += file->size_bytes;
             name_bytes += json_bytes_at_most(file->name);

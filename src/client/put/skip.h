@@ -10,7 +10,8 @@
 
 /* Gives every file its first verdict. */
 int put_skip_by_records(struct put_job *j, struct err *e) MUST_CHECK;
-/* Decides `first`, which is PUT_UNASKED, and as many of the following as fit the page cache. */
+bool put_skip_needs_name(const struct put_file *file);
+/* Decides `first`, which needs that, and as many of the following as fit the page cache. */
 void put_skip_by_names(struct put_job *j, struct put_file *first);
 /* With --verified: whether to ask before the verdict is acted on. Uploads and waits can take hours,
  * in which a destination can be lost. */

@@ -15,7 +15,7 @@
 
 constexpr int CACHE_KIB = 4096;
 constexpr int BUSY_MS = 600'000;
-constexpr int64_t SCHEMA = 1;
+constexpr int64_t SCHEMA = 2;
 constexpr size_t QUEUE_MAX = 1000;
 
 SQL_FILE(put_state_text, "src/client/put/state.sql");
@@ -102,19 +102,23 @@ bool put_state_exists(const struct put_state *s)
 
 static int migrate(struct put_state *s, struct err *e)
 {
+    static const char *const scripts[SCHEMA] = {"{{schema 0}} {{schema 1}} {{schema 2}}",
+                                                "{{schema 2}}"};
     struct buf script = {};
     int64_t version = 0;
     int r = db_number(s->db, "PRAGMA user_version", 0, &version, e);
 
-    if (r == 0 && version == 0) {
-        sql_expand(&script, "{{schema 0}} {{schema 1}}", &put_state_sql);
-        buf_put_char(&script, '\0');
-        r = script.failed         ? err_set(e, ERR_NO_MEMORY, "out of memory")
-            : put_state_exists(s) ? 0
-                                  : db_exec(s->db, "PRAGMA auto_vacuum = FULL", e);
+    if (r == 0 && version < SCHEMA) {
+        r = put_state_exists(s) ? 0 : db_exec(s->db, "PRAGMA auto_vacuum = FULL", e);
         r = r != 0 ? r : put_state_begin(s, true, e);
         r = r != 0 ? r : db_number(s->db, "PRAGMA user_version", 0, &version, e);
-        r = put_state_end(s, r == 0 && version == 0 ? db_exec(s->db, script.ptr, e) : r, e);
+        if (r == 0 && version >= 0 && version < SCHEMA) { /* else another command was first */
+            sql_expand(&script, scripts[version], &put_state_sql);
+            buf_put_char(&script, '\0');
+            r = script.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
+                              : db_exec(s->db, script.ptr, e);
+        }
+        r = put_state_end(s, r, e);
         buf_free(&script);
     }
     return r == 0 && version > SCHEMA
@@ -326,7 +330,8 @@ int put_state_want(struct put_state *s, const struct put_file *file, size_t posi
     return sql_each_prepared(s->want,
                              SQL_ARGS(ROW_OF(file), SQL_INT(continues), SQL_INT(s->command),
                                       SQL_INT((int64_t)position), SQL_INT(file->is_forced),
-                                      SQL_INT(s->verified), SQL_INT(file->may_be_link)),
+                                      SQL_INT(s->verified), SQL_INT(file->may_be_link),
+                                      SQL_INT(s->verified || put_file_is_unconfirmed(file))),
                              nullptr, nullptr, e);
 }
 

@@ -4,6 +4,8 @@
  *
  *     wanted -> uploading -> [unverified ->] accepted
  *
+ * An unverified row is accepted, but the command has yet to confirm that, or its delivery.
+ *
  * `put` saves all of its files as wanted before the first upload, and syncs an upload's URL before
  * its first byte. Later changes ride along with the next commit: if a crash loses one, the upload
  * yields the same receipt again.

@@ -35,6 +35,11 @@ ALTER TABLE files ADD COLUMN verified INTEGER NOT NULL DEFAULT 0;
 CREATE INDEX files_command ON files (command) WHERE command <> 0;
 PRAGMA user_version = 1;
 
+-- A folder is examined from the start of a put until that has saved its files.
+-- name: schema 2
+ALTER TABLE folders ADD COLUMN examining INTEGER NOT NULL DEFAULT 0;
+PRAGMA user_version = 2;
+
 -- name: folder
 (SELECT id FROM folders WHERE key = ?1)
 
@@ -56,12 +61,12 @@ WHERE used_day <> ?3 OR server <> ?4 OR whole < ?7
 SELECT state, object_id, checksum, stamp, size_bytes, upload_url, may_be_link, command, forced, verified
 FROM files WHERE {{file}}
 
--- ?3 is whether the row's upload is continued.
+-- ?3 is whether the row's upload is continued, and ?9 whether the server has yet to confirm it.
 -- name: want
 INSERT INTO files (folder, name, object_id, checksum, stamp, size_bytes, state, command, position, forced, verified, may_be_link)
 VALUES ({{folder}}, ?2, '', '', '', 0, 'wanted', ?4, ?5, ?6, ?7, ?8)
 ON CONFLICT DO UPDATE SET
-  state = CASE WHEN NOT ?3 THEN 'wanted' WHEN ?7 AND state = 'accepted' THEN 'unverified' ELSE state END,
+  state = CASE WHEN NOT ?3 THEN 'wanted' WHEN ?9 AND state = 'accepted' THEN 'unverified' ELSE state END,
   upload_url = iif(?3, upload_url, ''), command = ?4, position = ?5, forced = ?6, verified = ?7, may_be_link = ?8,
   missing_since_day = 0
 

@@ -82,7 +82,7 @@ static int parse(struct slice body, struct arena *arena, struct receipts_questio
     }
     struct json_iter list = json_iter_array(files);
     while (!list.bad && json_next_element(&list, &element)) {
-        list.bad = q->count == LOOKUP_FILES_MAX ||
+        list.bad = q->count == ASKED_FILES_MAX ||
                    !(q->by_name ? parse_name(element, arena, &q->files[q->count])
                                 : parse_id(element, &q->files[q->count]));
         q->count++;
@@ -91,7 +91,7 @@ static int parse(struct slice body, struct arena *arena, struct receipts_questio
         return err_set(e, ERR_INVALID_REQUEST,
                        q->by_name ? "`files` must list up to %zu objects with `name` and `checksum`"
                                   : "`object_ids` must list up to %zu IDs",
-                       LOOKUP_FILES_MAX);
+                       ASKED_FILES_MAX);
     }
     return parse_options(body, arena, q, e);
 }

@@ -5,6 +5,8 @@
 #include "files/ingest/internal.h"
 #include "files/package/lookup.h"
 
+constexpr size_t ASKED_FILES_MAX = 1000;
+
 enum asked_state : uint8_t { ASKED_ABSENT, ASKED_ACCEPTED, ASKED_DELETED, ASKED_UNAVAILABLE };
 
 struct asked_file {
@@ -25,7 +27,7 @@ struct receipts_question {
     struct slice metadata;
     uint64_t max_age_ms;
     size_t count;
-    struct asked_file files[LOOKUP_FILES_MAX];
+    struct asked_file files[ASKED_FILES_MAX];
     struct arena texts;
     struct buf answer;
     struct err failure;

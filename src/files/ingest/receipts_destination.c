@@ -26,9 +26,10 @@ struct checking {
     struct {
         struct asked_file *file;
         bool purged;
-        uint64_t size_bytes; /* its own, also in a merged package */
-    } sought[LOOKUP_FILES_MAX];
+        uint64_t size_bytes;   /* its own, also in a merged package */
+    } sought[ASKED_FILES_MAX]; /* each has two files in the lookup: itself and its manifest */
 };
+static_assert(ASKED_FILES_MAX * DELIVERY_FILES_MAX <= LOOKUP_FILES_MAX);
 
 /* For senders that ask only about acceptance, the index is rarely needed. */
 static bool has_parked_files(const char *data, const char *project)
@@ -76,7 +77,7 @@ static bool is_at_current_destination(const struct checking *c)
 /* Fills in what `seek` needs of a view. False if the record is not this project's. */
 static bool view_record(struct slice record, const char *project, struct delivery_view *view)
 {
-    struct slice delivery, files, payload;
+    struct slice delivery, files, entry;
 
     *view = (struct delivery_view){.known = true, .state = DELIVERY_VERIFIED, .purged_at = 1};
     if (!json_field_is(record, "project", project) ||
@@ -85,12 +86,15 @@ static bool view_record(struct slice record, const char *project, struct deliver
         return false;
     }
     struct json_iter list = json_iter_array(files);
-    return json_next_element(&list, &payload) &&
-           json_member_text(delivery, SLICE("identifier"), view->identifier,
-                            sizeof view->identifier) &&
-           json_member_text(payload, SLICE("name"), view->file[0].name,
-                            sizeof view->file[0].name) &&
-           json_field_u64(payload, "size", &view->file[0].size);
+    for (struct delivery_file *f = view->file; f < view->file + DELIVERY_FILES_MAX; f++) {
+        if (!json_next_element(&list, &entry) ||
+            !json_member_text(entry, SLICE("name"), f->name, sizeof f->name) ||
+            !json_field_u64(entry, "size", &f->size)) {
+            return false;
+        }
+    }
+    return json_member_text(delivery, SLICE("identifier"), view->identifier,
+                            sizeof view->identifier);
 }
 
 /* The view is of a verified file. Its time has whole seconds, and may be from a faster clock. */
@@ -104,20 +108,26 @@ static void seek(struct checking *c, struct asked_file *file)
         file->destination = "present";
         return;
     }
-    struct lookup_file *wanted = &c->lookup.files[c->lookup.count];
-    *wanted =
-        (struct lookup_file){.identifier = arena_copy(&c->q->texts, slice_cstr(view->identifier)),
-                             .name = arena_copy(&c->q->texts, slice_cstr(view->file[0].name)),
-                             .size_bytes = view->file[0].size,
-                             .verified_ago_ms = ago_ms > 1000 ? (uint64_t)ago_ms - 1000 : 0,
-                             .result = LOOKUP_UNCHECKED};
-    if (wanted->identifier == nullptr || wanted->name == nullptr) {
-        c->q->answer.failed = true;
-        return;
+    const char *identifier = arena_copy(&c->q->texts, slice_cstr(view->identifier));
+    const size_t at = c->lookup.count / DELIVERY_FILES_MAX;
+    for (size_t i = 0; i < DELIVERY_FILES_MAX; i++) {
+        const char *name = arena_copy(&c->q->texts, slice_cstr(view->file[i].name));
+
+        if (identifier == nullptr || name == nullptr) {
+            c->q->answer.failed = true;
+            return;
+        }
+        c->lookup.files[c->lookup.count + i] =
+            (struct lookup_file){.identifier = identifier,
+                                 .name = name,
+                                 .size_bytes = view->file[i].size,
+                                 .verified_ago_ms = ago_ms > 1000 ? (uint64_t)ago_ms - 1000 : 0,
+                                 .result = LOOKUP_UNCHECKED};
     }
-    c->sought[c->lookup.count].file = file;
-    c->sought[c->lookup.count].purged = view->purged_at != 0;
-    c->sought[c->lookup.count++].size_bytes = view->size_bytes;
+    c->lookup.count += DELIVERY_FILES_MAX;
+    c->sought[at].file = file;
+    c->sought[at].purged = view->purged_at != 0;
+    c->sought[at].size_bytes = view->size_bytes;
 }
 
 static int check_file(struct checking *c, struct delivery_look *look, struct asked_file *file,
@@ -168,8 +178,10 @@ static void look_up(struct checking *c)
     }
     atomic_fetch_sub(&a->lookup_waiters, 1);
     const uint64_t until_ns = os_clock_mono_ns() + RESENDING_NS;
-    for (size_t i = 0; i < c->lookup.count; i++) {
-        const enum lookup_result result = c->lookup.files[i].result;
+    for (size_t i = 0; i < c->lookup.count / DELIVERY_FILES_MAX; i++) {
+        const struct lookup_file *pair = &c->lookup.files[i * DELIVERY_FILES_MAX];
+        /* A restore finds a file only through its manifest. */
+        const enum lookup_result result = pair[pair[0].result == LOOKUP_PRESENT].result;
         struct asked_file *file = c->sought[i].file;
 
         if (result == LOOKUP_PRESENT) {

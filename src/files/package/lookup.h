@@ -12,7 +12,7 @@
 
 #define LOOKUPS_FOLDER "lookups"
 
-constexpr size_t LOOKUP_FILES_MAX = 1000;
+constexpr size_t LOOKUP_FILES_MAX = 2000; /* a thousand, with their manifests */
 constexpr size_t LOOKUP_NONCE_LEN = 32;
 /* The delivery process begins no request to the destination after this long. */
 constexpr uint64_t LOOKUP_WORK_MS = 10'000;

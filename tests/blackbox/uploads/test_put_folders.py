@@ -132,6 +132,22 @@ def test_a_fault_at_any_request_stores_each_file_once(sender, scans, fault, numb
     assert names(fake) == ["a", "empty", "sub/z"] and sender.left() == []
 
 
+def test_resume_does_not_vouch_for_a_put_that_was_killed_while_it_compared(sender, scans):
+    go = threading.Event()
+    with FakeTus() as fake:
+        sender.put(fake, scans)
+        sender.file("scans/new")
+        fake.requests.clear()
+        fake.before_body = lambda request: go.wait(HANG_SECONDS)
+        with sender.start("put", "demo", *fake.options, scans) as process:
+            wait_for(lambda: fake.requests)
+            process.kill()
+        go.set()
+        result = sender.run("resume")
+        assert result.returncode == 1 and b"repeat it" in result.stderr
+        assert sender.put(fake, scans).returncode == sender.run("resume").returncode == 0
+
+
 def test_an_unreadable_folder_stops_no_other_file(sender, scans):
     (scans / "lost+found").mkdir(mode=0)
     command = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []

@@ -168,3 +168,16 @@ def test_exclude_and_the_operands(sender, drop):
         assert (result.returncode, result.stderr.count(b"it matches --exclude"), stored(fake)) == (0, 2, {"a": b"a"})
         assert sender.put(fake, "--exclude=private", os.path.join(sender.path, "private/")).returncode == 0
         assert "notes" in stored(fake)
+
+
+# The operand, the pattern, and whether it leaves out drop/out
+@pytest.mark.parametrize("operand, pattern, matches", [
+    ("drop", "/drop/out", True), ("drop/", "drop/out/", True), ("{}/drop", "drop/o*", True),
+    ("drop", "{}/drop/out", True), ("./drop", "drop/out", True), ("drop/out/o", "drop/out/*", True),
+    ("drop", "drop/o", False), ("drop", "*/out", False), ("drop", "rop/out", False)])
+def test_a_pattern_may_begin_with_the_folder(sender, drop, operand, pattern, matches):
+    (drop / "out").mkdir()
+    sender.file("drop/out/o", b"o")
+    with FakeTus() as fake:
+        sender.put(fake, "--exclude", pattern.format(sender.path), operand.format(sender.path), cwd=sender.path)
+    assert (b"o" not in stored(fake).values()) == matches and ("a" in stored(fake) or operand == "drop/out/o")

@@ -94,6 +94,13 @@ def test_a_deleted_file_is_named_and_stays_deleted(world, sender, has_records):
     assert sender.send("--verified") == {**ids, **again} != ids
 
 
+def test_a_deleted_file_that_another_sender_has_stored_again_is_skipped(world, sender):
+    ids = sender.send("--verified")
+    world.cli("artifact", "delete", ids["a"], "--yes")
+    again = sender.send("--verified", "--session", sender.path / "other", operand=sender.folder / "a")
+    assert sender.send("--verified") == sender.send() == {**ids, **again} and sender.left() == []
+
+
 # What is deleted, the file that is then added, whether the sender has lost its records, and whether that file is sent
 @pytest.mark.parametrize("deleted, name, content, forgets, is_sent", [
     ("a", "copy", b"first", False, True), ("a", "copy", b"first", True, False), ("a", "a", b"other", True, True),

@@ -73,6 +73,30 @@ def test_only_consumers_excuse_a_missing_file(world, workdir, options, returns):
     assert ("1 of the files that were sent before had gone missing" in sender.message) == returns
 
 
+@pytest.mark.parametrize("has_copies", [True, False])
+def test_a_file_needs_its_manifest(world, workdir, has_copies):
+    sender, place = in_directory(world, workdir, *[] if has_copies else ["--retention=1s"], files={"a": b"a"})
+    ids = sender.send("--verified")
+    if not has_copies:
+        wait_purged(world, ids)
+    (place / ids["a"] / "a.manifest.jsonl").unlink()
+    assert (place / sender.send("--verified")["a"] / "a.manifest.jsonl").exists()
+
+
+def test_resume_finishes_what_a_killed_put_had_not_confirmed(world, workdir):
+    sender, place = in_directory(world, workdir)
+    sender.send("--verified")
+    world.cli("sinks", "pause")
+    for folder in place.iterdir():
+        shutil.rmtree(folder)
+    with sender.start("put", place.name, *sender.server_options, "--verified", sender.folder) as process:
+        assert b"; waiting" in process.stderr.readline()
+        process.kill()
+    world.cli("sinks", "resume")
+    result = sender.run("resume")
+    assert (result.returncode, len(result.stdout.splitlines()), contents(place)) == (0, 3, sorted(FILES.values()))
+
+
 def test_another_file_under_the_name_is_not_taken_for_it(world, workdir):
     sender, place = in_directory(world, workdir)
     ids = sender.send("--verified")
@@ -90,6 +114,7 @@ def test_an_absent_directory_is_not_an_empty_one(world, workdir):
     away = place.rename(place.with_suffix(".away"))
     assert sender.send("--verified", code=1) == dict.fromkeys(ids, "failed")
     assert sender.message.count("cannot check the destination") == 1 and str(place) not in sender.message
+    assert "2 more files failed" in sender.message and sender.run("resume").returncode == 1
     away.rename(place)
     assert sender.send("--verified") == ids
 
@@ -213,7 +238,7 @@ def test_a_bucket_is_listed(bucket):
     for answer in (listing_is(403, b"<Error><Code>AccessDenied</Code></Error>"),
                    listing_is(200, page % (b"false", unordered)), listing_is(200, page % (b"true", b""))):
         bucket.intercept(answer)
-        assert sender.send("--verified") == ids and bucket.requests == ["GET"] + ["HEAD"] * 20
+        assert sender.send("--verified") == ids and bucket.requests == ["GET"] + ["HEAD"] * 40
 
     for answer in (lambda request: (403, {}, b""), listing_is(404, b"<Error><Code>NoSuchBucket</Code></Error>"),
                    listing_is(200, b"<html>")):
@@ -224,7 +249,7 @@ def test_a_bucket_is_listed(bucket):
 def test_a_large_bucket_costs_no_more_requests_than_it_has_pages(bucket):
     sender, ids, chance = bucket.sender, bucket.ids, random.Random(1)
     objects = {f"{chance.getrandbits(128):032x}/other": 1 for _ in range(3000)}
-    objects |= {f"{ids[f'größe {n}']}/größe_{n}": n for n in range(20)}
+    objects |= {key: len(bucket.store.get(key)) for key in bucket.store.keys()}
 
     def list_page(request):
         query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(request.path).query))
