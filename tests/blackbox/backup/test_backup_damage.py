@@ -309,4 +309,5 @@ def test_a_deletion_during_a_backup_spoils_neither(make_server, place, workdir, 
     restored = make_server(name="restored", env=ENV)
     restored.cli("sinks", "resume", check=0)
     wait_for(lambda: restored.cli("project", "create", "films").returncode == 0)
-    assert [path.name for path in restored.data.glob("uploads/*") if path.read_bytes() == b"content"] == []
+    assert [path.name for path in restored.data.glob("uploads/**/*")
+            if path.is_file() and path.read_bytes() == b"content"] == []
