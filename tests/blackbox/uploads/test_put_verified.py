@@ -190,6 +190,7 @@ def test_the_archive_lists_an_item_once(world, workdir):
     assert sender.send("--verified") == ids and f"{ids['c']}-c" in item.files
 
 
+@pytest.mark.costly  # the server waits 20 seconds for an answer
 def test_without_a_delivery_process_nothing_is_confirmed(make_server, workdir):
     server = make_server()
     (place := workdir / "place").mkdir()
