@@ -332,27 +332,33 @@ static int remove_remnants(struct task *t, struct err *e)
 }
 
 /* Returns an error if nothing is left but local copies that need the operator. Its text must fit
- * into struct project_deletion. */
-static int report_kept(const struct project_files_left *left, struct err *e)
+ * into struct project_deletion, and a command with a name that was cut could reach another one. */
+static int report_kept(const struct project_files_left *left, const char *project, struct err *e)
 {
-#define OR_DISCARD "; or delete them with `project delete ID --discard-kept`"
-    if (left->files == left->kept && left->unchecked[0] != '\0') {
-        return err_set(e, ERR_CONFLICT,
-                       "local copies that Canner delivered cannot be checked, and are kept: %lld; "
-                       "run `tallyman artifact delete %s`" OR_DISCARD,
-                       (long long)left->kept, left->unchecked);
+    constexpr size_t SHOWN_NAME_MAX = 20;
+    const char *name = strlen(project) <= SHOWN_NAME_MAX ? project : "PROJECT";
+    bool only_kept = left->files == left->kept;
+
+    if (only_kept && left->unchecked[0] != '\0') {
+        return err_set(
+            e, ERR_CONFLICT,
+            "local copies that Canner delivered cannot be checked, and are kept: %lld; "
+            "run `tallyman artifact delete %s`, or delete the project with --discard-kept",
+            (long long)left->kept, left->unchecked);
     }
-    if (left->files == left->kept) {
+    if (only_kept) {
         return err_set(e, ERR_CONFLICT,
                        "local copies not confirmed at the destination are kept: %lld; see "
-                       "`tallyman park list --kept`, then run `park retry --all --kept`" OR_DISCARD,
-                       (long long)left->kept);
+                       "`tallyman park list --kept` and the remedies in `tallyman status`, or run "
+                       "`project delete %s --discard-kept`",
+                       (long long)left->kept, name);
     }
     if (left->files == left->kept + left->unsent) {
         return err_set(e, ERR_CONFLICT,
                        "local copies that could not be sent again are kept: %lld; see `tallyman "
-                       "deliveries`, then repair or change the destination" OR_DISCARD,
-                       (long long)left->unsent);
+                       "deliveries` and the remedies in `tallyman status`, or run `project delete "
+                       "%s --discard-kept`",
+                       (long long)left->unsent, name);
     }
     return 0;
 }
@@ -377,7 +383,7 @@ static int delete_files(struct task *t, struct err *e)
     if (r != 0 || left.files == 0) {
         return r;
     }
-    if (!d->discards_files && report_kept(&left, e) != 0) {
+    if (!d->discards_files && report_kept(&left, d->name, e) != 0) {
         return e->code;
     }
     paused_read(t->env->data, &paused);
@@ -394,9 +400,9 @@ static int free_name(struct task *t, struct err *e)
     return commit(t, project_deletion_finish, e);
 }
 
-/* Add new steps here, before "tables", which removes all settings but those for files. Those that free much
- * space come before "remnants", which waits for a running backup. A step returns 0 when it is done,
- * JOB_AGAIN, or an error to show to the administrator. */
+/* Add new steps here, before "tables", which removes all settings but those for files. Those
+ * that free much space come before "remnants", which waits for a running backup. A step returns 0
+ * when it is done, JOB_AGAIN, or an error to show to the administrator. */
 static const struct {
     const char *name;
     int (*run)(struct task *t, struct err *e);

@@ -108,7 +108,8 @@ static const struct check checks[] = {
       false},
      QUEUE,
      SCOPES_PIPELINE_STATUS,
-     PIPELINES("paused = '' AND error <> ''", "printf(' (failed attempts: %d%s)', attempts, " WEBHOOK_CAUSE ")")},
+     PIPELINES("paused = '' AND error <> ''",
+               "printf(' (failed attempts: %d%s)', attempts, " WEBHOOK_CAUSE ")")},
     {{"pipeline_halted", "A webhook or export has paused itself",
       "`tallyman pipeline show PROJECT ID` has the cause. If it is `grant_revoked`, run `tallyman "
       "pipeline delete PROJECT ID` unless you still trust the destination: resuming sends it "

@@ -222,7 +222,7 @@ static int read_upload(struct sweep *s, const struct upload_seen *seen, struct u
 static int delete_unindexed(void *ctx, const struct upload_seen *seen)
 {
     struct sweep *s = ctx;
-    struct upload_found file;
+    struct upload_found file = {};
     int r = read_upload(s, seen, &file);
 
     if (r <= 0) {
@@ -246,7 +246,7 @@ static int count_unindexed(void *ctx, const struct upload_seen *seen)
 {
     struct sweep *s = ctx;
     struct delivery_view view = {};
-    struct upload_found file;
+    struct upload_found file = {};
     int r = read_upload(s, seen, &file);
 
     if (r <= 0 || (!file.given_up && !file.adopted) || file_is_deleted(s->p->data, seen->id)) {

@@ -219,7 +219,8 @@ int deleted_project_check_delivered(const char *data, struct uploads *uploads, c
     if (r == 0 && scan.undelivered > 0) {
         return err_set(e, ERR_CONFLICT,
                        "the project has %llu accepted file%s not yet verified at the destination;"
-                       " see `tallyman deliveries --project %s`",
+                       " see `tallyman deliveries --project %s`, then wait, change the destination,"
+                       " or run `tallyman artifact delete ID --unverified`",
                        scan.undelivered, scan.undelivered == 1 ? "" : "s", name);
     }
     return r;

@@ -4,9 +4,9 @@
  * DATA/deleted-projects/NAME holds a cutoff in Unix seconds: a file accepted at or before it
  * belongs to no current project.
  *
- * A clock that is set back would put new files behind the cutoff. But a deletion frees the name only
- * after it has deleted each file by its ID, so the cutoff can then be lowered to where it stood
- * before. Only deletions by releases before 0.12.0 left files. All calls block. */
+ * A clock that is set back would put new files behind the cutoff. But a deletion frees the name
+ * only after it has deleted each file by its ID, so the cutoff can then be lowered to where it
+ * stood before. Only deletions by releases before 0.12.0 left files. All calls block. */
 #ifndef ARTIFACT_PACKAGE_DELETED_PROJECT_H
 #define ARTIFACT_PACKAGE_DELETED_PROJECT_H
 

@@ -173,6 +173,9 @@ int artifact_sinks_read(struct artifact_sinks *from, struct slice project,
  * the owner is gone, whoever has its name now. */
 int artifact_sinks_read_owner(struct artifact_sinks *from, const char *project, int64_t accepted_at,
                               struct artifact_sink *out, bool *deleting, struct err *e) MUST_CHECK;
+/* Files accepted after *after belong to the project with this name, also while it is deleted. */
+int artifact_sink_owns_after(const char *data, const char *project, int64_t *after,
+                             struct err *e) MUST_CHECK;
 /* Closes a connection that is at least this old. The server may replace the file, or need it alone.
  * Returns whether one stays open. */
 bool artifact_sinks_close(struct artifact_sinks *from, uint64_t age_ms);

@@ -20,7 +20,6 @@
 
 #include "base/ensure.h"
 #include "base/hash.h"
-#include "files/package/deleted_project.h"
 #include "files/package/delivery_listing.h"
 #include "files/package/delivery_plan.h"
 #include "os/os.h"
@@ -313,7 +312,7 @@ int delivery_page_read(const char *data, const struct delivery_query *q,
     ensure(q->limit > 0);
     *out = (struct delivery_page){0};
     if (r == 0 && q->project != NULL) {
-        r = deleted_project_cutoff(data, q->project, &rd.cutoff, e);
+        r = artifact_sink_owns_after(data, q->project, &rd.cutoff, e);
     }
     /* Not there yet: its owner makes it first of all. The cursor stays. */
     if (r == 0 && rd.db == NULL) {

@@ -12,19 +12,21 @@ enum { MISSING, CHANGED, BLOCKED, KINDS };
 
 static const struct problem_kind kinds[KINDS] = {
     [MISSING] = {"file_copy_missing", "Delivered files are missing at the destination",
-                 "Send them again with `tallyman park retry --all --kept`. If consumers remove "
-                 "delivered files, run `tallyman project set ID --consumers-remove`; after a "
-                 "restore or a change of disk, also confirm that they collected these with "
-                 "`tallyman sinks resume --reviewed`",
+                 "Send them again with `tallyman park retry --all --kept --project PROJECT`. If "
+                 "consumers remove delivered files, run `tallyman project set PROJECT "
+                 "--consumers-remove`; after a restore or a change of disk, also confirm that they "
+                 "collected these with `tallyman sinks resume --reviewed`",
                  false},
     [CHANGED] = {"file_copy_changed", "Delivered files have changed at the destination",
-                 "See `tallyman park list --kept`, move the changed files away, then run `tallyman "
-                 "park retry --all --kept`",
+                 "See `tallyman park list --kept --project PROJECT`, move the changed files away, "
+                 "then run `tallyman park retry --all --kept --project PROJECT`",
                  false},
     [BLOCKED] = {"file_purge_blocked",
                  "Local copies cannot be checked against the destination or removed",
-                 "Fix the cause that `tallyman park list --kept` shows. If the destination has "
-                 "moved, `tallyman park retry --all --kept` sends the files to the current one",
+                 "Fix the cause that `tallyman park list --kept --project PROJECT` shows. If the "
+                 "destination has moved, name the new one, as with `tallyman project set PROJECT "
+                 "--directory DIR`. Then `tallyman park retry --all --kept --project PROJECT` "
+                 "sends the files that it lacks",
                  false}};
 
 SQL_FILE(kept_copies_sql, "src/files/package/kept_copies.sql");

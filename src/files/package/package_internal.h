@@ -6,7 +6,8 @@
 
 #define PACKAGE_PATH_BYTES  4400
 #define PACKAGE_OPEN_SOURCE (O_RDONLY | O_NOFOLLOW | O_NONBLOCK)
-#define PACKAGE_WAY_OUT     "restore the original file, then: tallyman park retry; or: park give-up"
+#define PACKAGE_WAY_OUT \
+    "restore the original file, then: tallyman park retry ID; or: park give-up ID"
 
 struct package_hashes {
     struct blake3 blake3;

@@ -22,6 +22,18 @@ enum { AFTER, THROUGH, MS, RETROACTIVE, CONSUMERS_REMOVE, COLUMNS };
 
 constexpr int64_t ENDED_MS = 1; /* the retention after a deletion; no setting is that short */
 
+static uint32_t destination_checksum(const struct artifact_sink *to)
+{
+    const char *const texts[] = {to->sink,        to->directory, to->credentials_file,
+                                 to->s3.endpoint, to->s3.region, to->s3.bucket};
+    uint32_t checksum = to->s3.path_style;
+
+    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
+        checksum = crc32c(checksum, texts[i], strlen(texts[i]) + 1);
+    }
+    return checksum;
+}
+
 /* Leaves *out alone if the project has no destination. */
 static int read_current(struct artifact_sinks *sinks, const char *project,
                         struct retention_policy *out, struct err *e)
@@ -33,7 +45,8 @@ static int read_current(struct artifact_sinks *sinks, const char *project,
         *out = (struct retention_policy){.known = true,
                                          .retroactive = settings.retention_retroactive,
                                          .consumers_remove = settings.consumers_remove,
-                                         .ms = settings.retention_ms};
+                                         .ms = settings.retention_ms,
+                                         .destination = destination_checksum(&settings)};
     }
     return r == ERR_NOT_FOUND ? 0 : r;
 }
@@ -204,8 +217,8 @@ void retention_rules_free(struct retention_rules *rules)
 uint32_t retention_rules_checksum(const struct retention_rules *rules)
 {
     const struct retention_policy *p = &rules->current;
-    const int64_t values[] = {rules->cutoff,  (int64_t)rules->deleted.len, p->known, p->ms,
-                              p->retroactive, p->consumers_remove};
+    const int64_t values[] = {rules->cutoff,  (int64_t)rules->deleted.len, p->known,      p->ms,
+                              p->retroactive, p->consumers_remove,         p->destination};
 
     return crc32c(0, values, sizeof values);
 }

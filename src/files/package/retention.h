@@ -17,7 +17,8 @@
 struct retention_policy {
     bool known; /* if not, the retention in the package's plan applies */
     bool retroactive, consumers_remove;
-    int64_t ms; /* below 1: forever */
+    int64_t ms;           /* below 1: forever */
+    uint32_t destination; /* a checksum, because another one may be a failed check's remedy */
 };
 
 /* The policies of all projects that have had one name. */

@@ -70,7 +70,7 @@ static bool keys_are_there(struct archive *a)
 
     if (path[0] == '\0') {
         return archive_say(a, ARTIFACT_PARKED, ARTIFACT_PLACE, 0,
-                           "set the project's credentials_file, then: tallyman park retry",
+                           "set the project's credentials_file, then: tallyman park retry ID",
                            "the project has no credentials_file");
     }
     if (archive_keys_read(path, &a->keys, &open_to_others, &e) != 0) {
@@ -263,7 +263,7 @@ static void say_unseen(struct archive *a, unsigned i)
     } else {
         (void)archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0,
                           "check the item's history at archive.org (a red row is a task that "
-                          "failed); then: tallyman park retry",
+                          "failed); then: tallyman park retry ID",
                           "%s was accepted %llu days ago and has not appeared in the item %s", name,
                           (unsigned long long)(job->sent_ago_ms / 86400000), job->identifier);
     }

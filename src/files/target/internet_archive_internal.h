@@ -18,7 +18,7 @@
 #define MINUTE_MS UINT64_C(60000)
 
 #define ARCHIVE_WAY_OUT_PLAN \
-    "correct the project's identifier, remote name or metadata, then: tallyman park retry"
+    "correct the project's identifier, remote name or metadata, then: tallyman park retry ID"
 
 /* What is known at the Archive of one of the job's files. */
 enum archive_seen {

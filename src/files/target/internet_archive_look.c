@@ -185,7 +185,7 @@ bool archive_look(struct archive *a)
     if (ok && answer.status == 200 && !answer.complete && answer.body.len >= ARCHIVE_LOOK_BYTES) {
         ok = archive_say(a, ARTIFACT_PARKED, ARTIFACT_ITEM, 0,
                          "choose an identifier that gives fewer files to an item, then: "
-                         "tallyman park retry",
+                         "tallyman park retry ID",
                          "the item %s has too many files to list", a->job->identifier);
     } else if (ok && (answer.status != 200 || !answer.complete)) {
         bool of_all = answer.status == 429 || answer.status == 503;

@@ -26,7 +26,7 @@
 #define NUMBERS_BYTES 64
 #define NOT_EXPECTED  417
 
-#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry; or: park give-up"
+#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry ID; or: park give-up ID"
 
 struct put {
     struct bulk reader;

@@ -28,10 +28,10 @@ enum does {
     OWNER   /* whether the item was there decides */
 };
 
-#define W_SPAM  "send the full error to info@archive.org; after their reply: tallyman park retry"
+#define W_SPAM  "send the full error to info@archive.org; after their reply: tallyman park retry ID"
 #define W_KEYS  "check the key file against https://archive.org/account/s3.php"
 #define W_PLAN  ARCHIVE_WAY_OUT_PLAN
-#define W_TAKEN "the identifier is taken: give the project another, then: tallyman park retry"
+#define W_TAKEN "the identifier is taken: give the project another, then: tallyman park retry ID"
 #define W_DARK  "ask info@archive.org why; or give the project another identifier"
 #define W_RIGHT                                                                                    \
     "get the right to add to the collection, or set another for the project, then: tallyman park " \
@@ -39,7 +39,7 @@ enum does {
 #define W_SIZE \
     "send the remaining files to another item: put the date or object id in the identifier"
 #define W_BUG "this is a fault in tallyman or a proxy: report the error message"
-#define W_ODD "fix the cause given in the error, then: tallyman park retry"
+#define W_ODD "fix the cause given in the error, then: tallyman park retry ID"
 
 /* X(status, code, words, does, outcome, scope, wait_ms, what, way_out) */
 #define ANSWERS(X)                                                                                \

@@ -130,7 +130,7 @@ static void report_failure(const struct artifact_job *job, int code, const struc
                    maybe_sandbox ? "; if it is running, check the setting delivery_s3_port" : "");
     if (code == ERR_CONFLICT || code == ERR_CORRUPT) {
         out->outcome = ARTIFACT_PARKED;
-        (void)snprintf(out->way_out, sizeof out->way_out, "%s, then: tallyman park retry",
+        (void)snprintf(out->way_out, sizeof out->way_out, "%s, then: tallyman park retry ID",
                        code == ERR_CONFLICT ? "move the other object away"
                                             : "put the original bytes back");
     } else {

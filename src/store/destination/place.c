@@ -1,3 +1,4 @@
+/* Paths are compared as text, because the file system may be unreachable. */
 #include "store/destination/place.h"
 
 #include <string.h>

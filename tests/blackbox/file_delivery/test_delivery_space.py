@@ -234,6 +234,7 @@ def test_the_status_names_a_remainder_that_blocks_uploads_and_its_remedy_works(s
     site.wait_delivered(site.upload(other, 3))  # the space that it will free keeps the remainder waiting
     # The disk fills only afterwards: a file that arrives during a count of the backlog counts twice until the next one.
     ids = [site.upload(crew, 3) for _ in range(3)]
+    wait_for(lambda: remainders(site) == {crew: 3} and site.status()["disk"]["file_reserve_bytes"] < 11 * MIB)
     site.leave(11)
     assert remainders_after_refusal(site, other, 30, {crew: 3}) == {crew: 3} and not listed()  # too large in any case
     assert remainders_after_refusal(site, other, 4, {crew: 3}) == {crew: 3}

@@ -130,10 +130,21 @@ def test_a_copy_at_the_last_destination_suffices_and_the_others_can_be_sent_ther
     shutil.rmtree(last / lost.id)
     files.set("--directory", last)
     wait_kept(files, 1)
+    assert lost.id in files.cli("park", "list", "--kept", "--project", files.name).stdout
     assert [file.traces(files.server.data) for file in moved] == [[]] * 4 and files.is_intact(lost)
-    files.cli("park", "retry", "--all", "--kept")
+    files.cli("park", "retry", "--all", "--kept", "--project", files.name)
     delete(files)
     assert (last / lost.id / lost.name).read_bytes() == lost.content and not files.place.exists()
+
+
+def test_a_deletion_checks_again_at_once_when_it_is_told_where_the_files_are(make_server, workdir):
+    files = Files(make_server(*FLAGS, env={**ENV, "TALLYMAN_DELIVERY_BACKOFF_MS": "3600000"}), workdir)
+    files.verified()
+    moved = files.place.rename(workdir / "moved")
+    wait_kept(files, 1)
+    wait_for(lambda: "project set PROJECT --directory" in str(files.problems().get("file_purge_blocked")))
+    files.set("--directory", moved)
+    delete(files)
 
 
 def test_the_settings_for_files_can_be_changed_until_the_deletion_ends(files, workdir):
@@ -169,7 +180,8 @@ def test_the_kept_copies_are_discarded_after_a_question_that_counts_them(files, 
     wait_kept(files, 3)
     assert "--discard-kept" in files.problems()["deletion_failing"]["detail"]
     assert "keeps the local copies that the destination has failed to confirm (3)" in question(files)
-    assert "deletes the local copies that the destination has failed to confirm (3)" in question(files, "--discard-kept")
+    asked = question(files, "--discard-kept")
+    assert "deletes the local copies that the destination has failed to confirm (3)" in asked
     assert all(map(files.is_intact, own))
 
     delete(files, "--discard-kept")

@@ -57,7 +57,8 @@ def test_a_file_that_consumers_may_have_removed_is_kept_until_a_review(world):
     for file in lost, collected:
         world.wait_kept(file, "is missing")
     assert problems(world, place) == {
-        "file_copy_missing": "2 local files (10 bytes) not confirmed at the destination since a restore or a change of disk"}
+        "file_copy_missing": "2 local files (10 bytes) not confirmed at the destination since a restore or a change "
+                             "of disk"}
     assert lost.id in world.cli("park", "list", "--kept").stdout
 
     world.cli("park", "retry", lost.id)
