@@ -1,6 +1,7 @@
 /* The hashes have 64 bits of SHA-256, so no choice of names makes a missing file look present. */
 #include "files/target/listings.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/hash.h"
@@ -84,6 +85,23 @@ bool listings_add(struct listings *all, struct listing *l, const char *after, co
     mutex_unlock(&all->lock);
     *l = (struct listing){};
     return true;
+}
+
+void listings_end_before(struct listings *all, const char *key, uint64_t since_ms, char *out,
+                         size_t size)
+{
+    const char *end = "";
+
+    mutex_lock(&all->lock);
+    for (size_t i = 0; i < all->added && i < LISTINGS_MAX; i++) {
+        const struct listing *l = &all->ring[i];
+
+        if (l->begun_ms >= since_ms && strcmp(l->last, key) < 0 && strcmp(l->last, end) > 0) {
+            end = l->last;
+        }
+    }
+    (void)snprintf(out, size, "%s", end);
+    mutex_unlock(&all->lock);
 }
 
 enum lookup_result listings_find(struct listings *all, const char *key, uint64_t size_bytes,

@@ -37,6 +37,9 @@ void listing_add_key(struct listing *l, const char *key, uint64_t size_bytes);
 /* Takes over the hashes, and replaces the oldest listing if it must. False without memory. */
 bool listings_add(struct listings *all, struct listing *l, const char *after, const char *last);
 
+/* Copies the highest end of a listing that lies before the key, or "". */
+void listings_end_before(struct listings *all, const char *key, uint64_t since_ms, char *out,
+                         size_t size);
 /* By the newest listing that covers the key. It is LOOKUP_UNCHECKED unless that was begun at
  * present_since_ms or later, or to show an absence, at missing_since_ms. */
 enum lookup_result listings_find(struct listings *all, const char *key, uint64_t size_bytes,

@@ -1,5 +1,7 @@
-/* A bucket is listed from just before each key that no listing covers yet. So there are at most
- * about as many requests as files, or as the bucket has pages. The Archive lists an item at once.
+/* A bucket is listed only where a key is not covered yet. A page begins at the end of the listing
+ * before it, which leaves no gaps, or just before the key if that keeps falling short. So there are
+ * at most about twice as many requests as files, or as the bucket has pages. The Archive lists an
+ * item at once.
  *
  * A file is missing only if the destination has said so. Every error is LOOKUP_FAILED. */
 #include "files/target/presence.h"
@@ -128,6 +130,7 @@ struct bucket_reader {
     const char *prefix; /* of all keys; a policy may allow listing only below one */
     const struct wanted *first, *end;
     bool cannot_list;
+    int credit; /* of going on from an earlier listing, by how often that has reached the key */
     struct s3 *s3;
     pthread_t thread;
     bool running;
@@ -190,16 +193,41 @@ static int ask_for_object(struct bucket_reader *b, const struct wanted *w)
     return r == ERR_NOT_FOUND ? 0 : r;
 }
 
+static int open_bucket(struct bucket_reader *b)
+{
+    return b->s3 != nullptr ? 0 : s3_open(&b->s3, b->options, &b->why);
+}
+
+static int continue_listing(struct bucket_reader *b, const struct wanted *w)
+{
+    const struct search *s = b->search;
+    char after[KEY_SIZE];
+
+    listings_end_before(s->listings, w->key, time_before(s, s->lookup->max_age_ms), after,
+                        sizeof after);
+    if (after[0] == '\0' || !slice_starts(slice_cstr(after), slice_cstr(b->prefix)) ||
+        strstr(after, AFTER_ALL) != nullptr || !may_request(s)) {
+        return 0;
+    }
+    int r = open_bucket(b);
+    r = r != 0 ? r : list_page(b, after);
+    b->credit += find_listed(s, w) ? 1 : -1;
+    return r;
+}
+
 static int find_object(struct bucket_reader *b, const struct wanted *w)
 {
     const struct slice before = text_shorten(slice_cstr(w->key), strlen(w->key) - 1);
     char after[KEY_SIZE];
-    int r = 0;
+    int r = b->credit >= 0 && !b->cannot_list && w->file->result == LOOKUP_UNCHECKED &&
+                    !find_listed(b->search, w)
+                ? continue_listing(b, w)
+                : 0;
 
     (void)snprintf(after, sizeof after, "%.*s", (int)before.len, w->key);
     while (r == 0 && w->file->result == LOOKUP_UNCHECKED && !find_listed(b->search, w) &&
            strcmp(after, w->key) < 0 && may_request(b->search)) {
-        r = b->s3 != nullptr ? 0 : s3_open(&b->s3, b->options, &b->why);
+        r = open_bucket(b);
         r = r != 0 ? r : b->cannot_list ? ask_for_object(b, w) : list_page(b, after);
     }
     return r;
