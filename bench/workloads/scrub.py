@@ -44,8 +44,8 @@ def probe(server: Server, name: str, *command: str) -> Figures:
     cpu_s = wait_s = 0.0
     start = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        running = pool.submit(subprocess.run, [f"/proc/{server.process.pid}/exe", *command, "--yes", "--data",
-                                               str(server.data)], check=True, capture_output=True)
+        words = [f"/proc/{server.process.pid}/exe", *command, "--yes", "--data", str(server.data)]
+        running = pool.submit(lambda: subprocess.run(words, check=True, capture_output=True))
         spent = server.loop_seconds()
         while not running.done():
             time.sleep(PROBE_PAUSE_S)

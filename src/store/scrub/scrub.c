@@ -140,7 +140,7 @@ static int begin_slice(struct store *s, struct err *e)
     scrub->slice.has_ended = false;
     if (!s->options.threads) {
         (void)run_slice(scrub);
-    } else if ((r = thread_start(&scrub->slice.thread, "scrub", run_slice, scrub)) != 0) {
+    } else if (thread_start(&scrub->slice.thread, "scrub", run_slice, scrub) != 0) {
         return err_set(e, ERR_NO_MEMORY, "cannot start a thread to scrub " STORE_FILE);
     }
     scrub->slice.is_running = true;

@@ -30,9 +30,11 @@ struct sweep {
 int sweep_open(const char *path, bool with_gaps, struct sweep **out, struct err *e)
 {
     struct sweep *w = calloc(1, sizeof *w);
-    int r = w == nullptr ? err_set(e, ERR_NO_MEMORY, "scrub " STORE_FILE ": out of memory")
-                         : db_open(path, SQLITE_OPEN_READWRITE, CACHE_KIB, &w->db, e);
 
+    if (w == nullptr) {
+        return err_set(e, ERR_NO_MEMORY, "scrub " STORE_FILE ": out of memory");
+    }
+    int r = db_open(path, SQLITE_OPEN_READWRITE, CACHE_KIB, &w->db, e);
     if (r != 0) {
         free(w);
         return r;
@@ -175,8 +177,11 @@ static bool zero_chain_end(struct sweep *w, uint32_t owner, uint32_t first)
 static bool visit(struct sweep *w, uint32_t number)
 {
     uint32_t map = page_map_of(&w->format, number);
-    struct page_entry entry = entry_of(w, number);
 
+    if (map == number || (map == 0 && number != 1)) { /* a map, or the page with the locks */
+        return true;
+    }
+    struct page_entry entry = entry_of(w, number);
     switch (entry.role) {
     case PAGE_ROOT:
     case PAGE_BRANCH_OR_LEAF:
@@ -187,7 +192,7 @@ static bool visit(struct sweep *w, uint32_t number)
     case PAGE_FREE:
         return true;
     default:
-        return map == 0 || map == number;
+        return false;
     }
 }
 

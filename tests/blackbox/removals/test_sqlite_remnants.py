@@ -33,7 +33,8 @@ def ask(server, sql):
 
 
 def padding(mib):
-    return f"""PRAGMA synchronous=OFF; WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {mib * 228})
+    return f"""PRAGMA synchronous=OFF;
+        WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {mib * 228})
         INSERT INTO meta SELECT printf('z%06d%.4560c', i, 'x'), 0 FROM n"""
 
 
@@ -124,7 +125,7 @@ def test_what_an_earlier_release_left_goes_once_after_the_upgrade(server, sql):
 
 
 @pytest.mark.parametrize("small_disk", ["tmpfs"], indirect=True)
-def test_an_old_file_lists_fragments_until_there_is_room_to_convert_it(small_disk, make_server, clickhouse):  # noqa: F811
+def test_an_old_file_lists_fragments_until_it_is_converted(small_disk, make_server, clickhouse):  # noqa: F811
     server = make_server("--generation-bytes", "1MiB", "--min-free-bytes", "1MiB", "--clickhouse-url", clickhouse.url,
                          name=str(small_disk / "data"))
     client = Erasures(server)
