@@ -88,7 +88,8 @@ static bool names_sign_in_code(struct slice name)
     }
     (void)cut_any_ending(&name, WORDS("_", "-"));
     return !cut_ending(&name, "preset") &&
-           cut_any_ending(&name, WORDS("verification", "confirmation", "reset", "recovery", "login",
+           cut_any_ending(&name, WORDS("verification", "verify", "confirmation", "activation",
+                                       "access", "sms", "mfa", "2fa", "reset", "recovery", "login",
                                        "auth", "authorization"));
 }
 
@@ -105,6 +106,7 @@ static bool names_one_time_password(struct slice name)
 
 static struct slice without_bracket(struct slice name)
 {
+    (void)cut_any_ending(&name, WORDS("[]", "%5b%5d", "%255b%255d"));
     (void)cut_any_ending(&name, WORDS("]", "%5d", "%255d"));
     return name;
 }

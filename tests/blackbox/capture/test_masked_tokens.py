@@ -28,17 +28,19 @@ ONCE_STORED = [
     "/?next=%2F%23%21%2Fpass%3D<hunter2>",
     *(f"/?{name}=<482913>&a=1" for name in (
         "token", "reset_token", "verification_code", "confirmation_code", "reset_code", "resetCode",
-        "u[verification_code]")),
+        "u[verification_code]", "verify_code", "sms_code", "mfa_code", "2fa_code")),
+    "/?activation_code=<A7K2M9Q4X1>", "/?access_code=<A7K2M9Q4X1>", f"/?token[]=<{TOKEN}>", f"/?token%5B%5D=<{TOKEN}>",
     "/?token=<4829137>"]
 # These are no secrets, but only a guess could tell them from one.
 LOST = ["/?reset_password=<success>", "/?sortKey=<BLACKFRIDAY2026SALE>", "/?code=<BLACKFRIDAY2026SALEFORALL>",
-        "/?page_token=<100000>"]
+        "/?page_token=<100000>", "/?barcode=<0012345678905123>"]
 URLS = [*ONCE_STORED, *LOST, *(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
         *(f"/?{name}={value}" for name in ("code", "promoCode", "order[coupon_code]") for value in (
             "BLACKFRIDAY2026SALE", "XK7Q2M9PLW4ZT8RV", "BLACKFRIDAY2026SALEFORAL", "482913", "4006381333931")),
         "https://shop.example:8443/sale/@spring?passengers=1200&hotpot=large&code=SPRINGSALE2026ALL",
         "/?sortKey=CREATEDATDESCENDING", "/?key=ABC123", "/?token=48291", "/?preset_code=4829", "/?author_code=4829",
-        "/?verification_code=sent", "/?auth_code=401", "/?reset_code=<aB-cDeFgHiJkLmNoPq_x7>",
+        "/?verification_code=sent", "/?auth_code=401", "/?sms_code=JOIN", "/?code[]=SPRING26",
+        "/?reset_code=<aB-cDeFgHiJkLmNoPq_x7>",
         "/#/code=SPRINGSALE2026ALL", "/#/token=ethereum", f"/#/docs/key={TOKEN}", f"/docs/key={TOKEN}",
         f"/#/reset?token=<{TOKEN}>", f"/?next=%2F%23%2Faccess_token%3D<{TOKEN}>",
         "https://a.example/login?password=<Summer2026>", "/?otp=<Summer2026>",
