@@ -382,6 +382,7 @@ static int attempt(struct backup *b, const char *data, const char *dir,
     disk_reserve_attach(data, 0); /* until a running server reports its own */
     int r = restore_check(data, e);
     r = r != 0 ? r : backup_begin(b, dir, e);
+    r = r != 0 || options->replace ? r : data_loss_check_mark(data, e);
     r = r != 0 ? r : backup_remove_surplus(b, e);
     r = r != 0 ? r : backup_make_tree(b, e);
     r = r != 0 ? r : backup_journal(b, e);

@@ -1,6 +1,6 @@
 /* data_loss: the evidence is the order of a first start. The journal is durable before index/ and
  * the database file are created, the file before receipts/, and its schema before the engine runs
- * or a receipt is written. A crash during the first start is therefore not taken for a loss. */
+ * or a receipt or the queue mark is written. A crash during the first start is therefore not taken for a loss. */
 #include "backup/data_loss.h"
 
 #include <errno.h>
@@ -11,8 +11,11 @@
 #include "history/journal/displaced.h"
 #include "history/journal/layout.h"
 #include "os/os.h"
+#include "store/db.h"
 #include "store/displaced.h"
+#include "store/queue_mark.h"
 #include "store/store.h"
+#include "store/verify/verify_internal.h"
 
 static bool exists(const char *data, const char *name)
 {
@@ -37,7 +40,8 @@ int data_loss_check_database(const char *data, struct err *e)
     char path[BACKUP_FULL_MAX];
     struct os_stat st;
     /* The evidence is read first, so a server that starts meanwhile causes no false report. */
-    bool had_schema = has_entries(data, "receipts") || exists(data, "engine/data/metadata");
+    bool had_schema = has_entries(data, "receipts") || exists(data, "engine/data/metadata") ||
+                      queue_mark_read(data) > 0;
     bool had_file = had_schema || exists(data, "receipts") || exists(data, STORE_FILE "-wal");
     if (!had_file || backup_join(path, data, STORE_FILE, NULL) != 0) {
         return 0;
@@ -53,6 +57,21 @@ int data_loss_check_database(const char *data, struct err *e)
                        r == 0 ? "empty" : "missing");
     }
     return 0;
+}
+
+/* The mark is read first, so a running server cannot move it past the commits that are read. */
+int data_loss_check_mark(const char *data, struct err *e)
+{
+    char path[BACKUP_FULL_MAX];
+    struct sqlite3 *db = NULL;
+    struct err ignored;
+    int64_t mark = queue_mark_read(data), commits = 0;
+    bool is_older = mark > 0 && backup_join(path, data, STORE_FILE, &ignored) == 0 &&
+                    verify_open_read_only(path, STORE_FILE, &db, &ignored) == 0 &&
+                    db_number(db, QUEUE_MARK_SQL, 0, &commits, &ignored) == 0 && commits < mark;
+
+    (void)sqlite3_close(db);
+    return is_older ? err_set(e, ERR_CORRUPT, STORE_FILE ": " QUEUE_MARK_OLDER_TEXT) : 0;
 }
 
 int data_loss_check_start(const char *data, struct err *e)

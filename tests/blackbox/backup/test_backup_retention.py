@@ -135,6 +135,7 @@ def test_making_room_spares_the_backup_before_a_replace(full):
     server, place, older = full
     server.stop()
     (server.data / "tallyman.sqlite").write_bytes(older)
+    (server.data / "queue-mark").unlink()
     server.cli("backup", place, "--replace", check=0)
     for _ in range(4):
         server.cli("backup", place, check=0)

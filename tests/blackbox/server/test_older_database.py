@@ -1,4 +1,4 @@
-"""An older tallyman.sqlite stops the start and fails `verify`, and no documented step does."""
+"""An older tallyman.sqlite stops the start and fails `verify` and `backup`, and no documented step does."""
 import contextlib
 import os
 import shutil
@@ -37,6 +37,8 @@ def assert_refused_until_the_step(server):
     step = message.partition("run in the data directory: ")[2].splitlines()[0]
     found = server.cli("verify", check=3).stdout
     assert OLDER in found and step in found
+    backups = server.data.with_name("backup")
+    assert step in server.cli("backup", backups, check=3).stderr and not (backups / "tree-000002").exists()
     subprocess.run(step, shell=True, cwd=server.data, check=True)
     assert_starts(server)
 
@@ -128,7 +130,8 @@ def test_a_damaged_mark_stops_nothing(server, damage):
 def test_an_empty_database_starts_and_starts_again(server, backed_up):
     assert server.stop() == 0
     os.truncate(database(server), 0)
-    server.start()
+    assert "tallyman.sqlite is empty" in server.cli("verify", check=3).stdout
+    assert "tallyman.sqlite is empty" in server.start().log
     server.kill()
     assert_starts(server)
 
