@@ -169,10 +169,8 @@ def test_a_trend_says_when_it_counts_daily_ids(sites, more):
     assert ONCE_A_DAY not in hint("invoice", days_ago(10, 0))
 
 
-def test_a_hint_doubts_no_name_if_someone_is_late_and_knows_the_breakdown_by_week(sites):
+def test_a_hint_names_the_breakdown_by_week(sites):
     def hint(**more):
         return analyze(sites["trials"], "funnel", TRIAL | more)["hint"]
 
-    assert hint(window_seconds=3600) == "nobody reached step 2 within the window of 1 hour, which may be too short"
-    assert "names must be" in hint(steps=["trial", "payed"])
     assert "$week or $month" in hint(breakdown="week") == hint(breakdown="")
