@@ -270,7 +270,11 @@ static int read_last(struct backup *b, struct err *e)
 /* What cannot be removed stops the run only if it is in the way. The commit tries again. */
 static int remove_leftovers(struct backup *b, struct err *e)
 {
-    int r = b->list_lost ? 0 : backup_prune(b->dir, &b->last, e);
+    struct backup_about retained = b->last;
+    if (b->options.keep != 0 && b->options.keep != retained.keep) { /* the new number decides */
+        retained.keep = UINT64_MAX;
+    }
+    int r = b->list_lost ? 0 : backup_prune(b->dir, &retained, e);
     return b->options.staging || backup_exists(b->dir, b->about.tree, NULL) != 0 ? r : 0;
 }
 
@@ -365,6 +369,22 @@ static int rename_list(struct backup *b, struct err *e)
     return r < 0 ? err_os(e, r, "move into place", path) : 0;
 }
 
+/* The default retains more than seven, so a higher number can mean fewer backups. Whoever raises it
+ * to save one gets the time until the next run to learn that. */
+static bool postpones_removal(const struct backup *b)
+{
+    uint64_t count = backup_count(b->dir, b->about.number);
+    if (b->last.keep != BACKUP_KEEP || b->about.keep <= BACKUP_KEEP || count <= b->about.keep) {
+        return false;
+    }
+    output_error("backup",
+                 "the directory has %llu backups, and the next run keeps only the latest %llu, "
+                 "whatever their days. To keep the older ones, give that run a --keep above %llu",
+                 (unsigned long long)count, (unsigned long long)b->about.keep,
+                 (unsigned long long)count);
+    return true;
+}
+
 int backup_commit(struct backup *b, struct err *e)
 {
     backup_count_events(b->tree, !os_is_missing(b->data, IDENTITY_FILE), &b->about);
@@ -378,7 +398,7 @@ int backup_commit(struct backup *b, struct err *e)
     if (r == 0) {
         r = rename_list(b, e);
     }
-    if (r == 0) {
+    if (r == 0 && !postpones_removal(b)) {
         /* It is made; what cannot be removed now the next run removes. */
         b->prune_error.code = backup_prune(b->dir, &b->about, &b->prune_error);
         if (b->prune_error.code != 0) {

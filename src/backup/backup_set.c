@@ -35,7 +35,10 @@ static int open_list(const char *dir, uint64_t number, struct backup_reader *rea
 {
     char path[BACKUP_FULL_MAX];
     int r = list_path(path, dir, number, e);
-    return r == 0 ? backup_reader_open(reader, path, about, e) : r;
+    r = r == 0 ? backup_reader_open(reader, path, about, e) : r;
+    return r == ERR_CORRUPT && number != 0 /* the reader's message names the latest list */
+               ? err_set(e, r, "its list, %.40s, is damaged or was lost", strrchr(path, '/') + 1)
+               : r;
 }
 
 static int open_latest(const char *dir, struct backup_reader *reader, struct backup_about *about,

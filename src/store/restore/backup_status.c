@@ -29,8 +29,9 @@ static const struct problem_kind stale = {
 static const struct problem_kind impaired = {
     .code = "backup_impaired",
     .title = "The last backup was made, but found a fault",
-    .remedy = "Fix the cause given here. A fault of a bucket is listed until the next full run, "
-              "which `tallyman backup --verify-every 0` starts." DISMISS};
+    .remedy = "Fix the cause given here. A directory's fault is listed until its next backup. A "
+              "bucket's is listed until the next full run, which `tallyman backup "
+              "--verify-every 0` starts." DISMISS};
 
 struct overview {
     const char *data;

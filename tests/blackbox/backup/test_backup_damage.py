@@ -249,6 +249,7 @@ def test_damage_between_the_restored_and_the_newest_backup_does_not_matter(serve
     for _ in range(3):
         server.cli("backup", place, check=0)
     flip(place / "backup-000002.json")
+    assert "backup 2: its list, backup-000002.json, is damaged" in run("verify", "--backup", place, code=3).stdout
     run("restore", place, "--number", 1, "--data", workdir / "restored")
 
 

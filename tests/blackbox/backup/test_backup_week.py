@@ -28,6 +28,16 @@ def test_only_the_default_number_keeps_each_days_last(make_server, place, workdi
     assert len(numbers(place)) == len(kept) + 1
 
 
+def test_a_higher_number_that_would_keep_fewer_says_so_first(make_server, place, workdir):
+    time = Timeline(make_server, workdir)
+    for day in 0, 1, 2, 3, *[4] * 7:
+        time.backup(day, place)
+    assert "a --keep above 12" in time.backup(4, place, "--keep", "10").stderr and numbers(place) == list(range(1, 13))
+    assert time.backup(4, place, "--keep", "13").stderr == "" and numbers(place) == list(range(1, 14))
+    time.backup(4, place, "--keep", "7")
+    assert numbers(place) == [1, 2, 3, 4, *range(8, 15)]
+
+
 def test_an_incomplete_backup_replaces_only_incomplete_ones(make_server, place, workdir):
     time = Timeline(make_server, workdir, ENV)
     lost = time.server.data / "uploads" / upload(time.server, workdir, b"content")
