@@ -107,6 +107,18 @@ def measure_import(server: Server, program: str, path: pathlib.Path) -> dict[str
             "bytes_per_event": stored / EVENTS}
 
 
+def undo_seconds(server: Server, program: str) -> float:
+    server_before, command_before = server.cpu_seconds(), commands_seconds()
+    subprocess.run([program, "import", "undo", "bench", "1", "--yes", "--data", server.data], check=True,
+                   capture_output=True)
+    command = commands_seconds() - command_before
+    server.api("wait", {"timeout": 3600})
+    server.wait_until_idle()
+    total = server.cpu_seconds() - server_before + command
+    server.check_count(0)
+    return total
+
+
 def main(build: pathlib.Path, folder: pathlib.Path) -> None:
     lines = subprocess.run([build / "bench/traffic", f"--events={EVENTS}", "--days=0.01", "--identify=0"],
                            check=True, capture_output=True, text=True).stdout.splitlines()
@@ -123,7 +135,10 @@ def main(build: pathlib.Path, folder: pathlib.Path) -> None:
         for name, side in runs:
             with data_directory(build) as data, serve(build, data, "--listen", "", program=programs[side]) as server:
                 result = measure_import(server, programs[side], folder / name)
-            print(name, side, *(f"{key}={value:.1f}" for key, value in result.items()), flush=True)
+                if side == "build":
+                    undo_us = undo_seconds(server, programs[side]) * 1e6 / EVENTS
+                    result["undo_to_import"] = undo_us / result["cpu_us_per_event"]
+            print(name, side, *(f"{key}={value:.2f}" for key, value in result.items()), flush=True)
             results[name, side].append({**result, "cpu_to_bulk": result["cpu_us_per_event"] / bulk_us})
         runs.reverse()
     for name, side in results:

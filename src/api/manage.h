@@ -13,7 +13,7 @@
 #include "os/sandbox.h"
 #include "store/store.h"
 
-#define MANAGE_ROUTES_MAX 128
+#define MANAGE_ROUTES_MAX 192
 /* Queries under way, each on a thread of its own, and those behind them; more are answered 429. Of
  * both a part is for the others when one project asks for everything. */
 #define MANAGE_QUERIES_MAX              4u

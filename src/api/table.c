@@ -18,6 +18,7 @@
     X(quarantine) \
     X(events) \
     X(import_check) \
+    X(imports) \
     X(erase_user) \
     X(missed_users) \
     X(mutations) \

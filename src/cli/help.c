@@ -81,6 +81,8 @@ static const char *const lines[] = {
 
     "Analytics events:",
     "import shop posthog-export/",
+    "import list shop",
+    "import undo shop 3",
     "rejected list shop",
     "rejected retry shop 7 --content @event.json",
     "rejected delete shop 7",

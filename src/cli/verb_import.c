@@ -1,6 +1,7 @@
 /* tallyman import: reads exports with client/import/ and prints the totals. */
 #include <stdio.h>
 
+#include "base/text.h"
 #include "cli/api.h"
 #include "cli/command.h"
 #include "cli/verbs.h"
@@ -9,10 +10,13 @@
 #include "term/args.h"
 #include "term/output.h"
 #include "term/question.h"
+#include "json/write.h"
 
 #define VERB      IMPORT_VERB
 #define UNDO_PAGE "\"Undo an import\" in docs/guides/undo-an-import.md"
 #define ANSWER_S  60
+
+constexpr size_t NAME_BYTES = 190;
 
 struct run {
     struct client_target target;
@@ -27,13 +31,14 @@ struct run {
     struct import_files files;
     struct import_path paths[ARGS_OPERANDS_MAX];
     size_t path_count;
+    int64_t id; /* of the server's record, once the import is complete; or 0 */
 };
 
 /* Returns false if memory ran out. */
 static bool print_totals(struct run *run, bool complete)
 {
     const struct import_totals *t = &run->totals;
-    char erased[64] = "", more[64] = "";
+    char erased[64] = "", more[64] = "", record[48] = "";
 
     if (run->options.before != NULL) {
         (void)snprintf(more, sizeof more,
@@ -44,11 +49,14 @@ static bool print_totals(struct run *run, bool complete)
     if (run->dry_run) {
         return import_preview_print(run->files.preview, run->json, t->invalid, complete, more);
     }
+    if (run->id != 0) {
+        (void)snprintf(record, sizeof record, ",\"import_id\":\"%" PRId64 "\"", run->id);
+    }
     if (run->json) {
         output_printf("{\"imported\":%" PRIu64 ",\"duplicates\":%" PRIu64 ",\"invalid\":%" PRIu64
-                      ",\"erased\":%" PRIu64 ",\"complete\":%s%s}\n",
+                      ",\"erased\":%" PRIu64 ",\"complete\":%s%s%s}\n",
                       t->imported, t->duplicates, t->invalid, t->erased,
-                      complete ? "true" : "false", more);
+                      complete ? "true" : "false", more, record);
         return true;
     }
     if (t->erased > 0) {
@@ -164,6 +172,9 @@ static int import_files(struct run *run, const struct args *args)
     if (files->is_misused) {
         return EXIT_USAGE;
     }
+    if (complete && run->totals.token[0] != '\0') {
+        run->id = import_project_finish(&run->effects.project, run->totals.token);
+    }
     import_messages_end(&run->totals.messages);
     bool printed = print_totals(run, complete);
     if (doubted) {
@@ -204,6 +215,23 @@ static void read_project(struct run *run, const char *path)
     }
 }
 
+/* The operands without their folders, for the list of imports. */
+static void put_name(struct buf *query, const struct args *args)
+{
+    struct buf name = {};
+
+    for (unsigned i = 0; i < args->operand_count && name.len < NAME_BYTES; i++) {
+        struct slice path = slice_cstr(args->operand[i]);
+        const char *slash = path.len > 1 ? memrchr(path.ptr, '/', path.len - 1) : nullptr;
+        struct slice file = slash != nullptr ? slice_cstr(slash + 1) : path;
+
+        buf_put_cstr(&name, i > 0 ? ", " : "");
+        buf_put_slice(&name, utf8_valid(file, nullptr) ? file : SLICE("?"));
+    }
+    net_put_query(query, "name", text_shorten(buf_slice(&name), NAME_BYTES));
+    buf_free(&name);
+}
+
 /* A dry run goes ahead without a server. */
 static int connect_and_import(struct run *run, const struct args *args)
 {
@@ -220,6 +248,7 @@ static int connect_and_import(struct run *run, const struct args *args)
     net_put_query(&query, "source", slice_cstr(run->options.source));
     buf_put_slice(&dry_query, buf_slice(&query));
     net_put_query(&dry_query, "dry_run", SLICE("true"));
+    put_name(&query, args);
     buf_put_char(&query, '\0');
     buf_put_char(&dry_query, '\0');
     const struct client_request request = {.path = path.ptr, .query = query.ptr};
@@ -306,12 +335,13 @@ int verb_import(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "PROJECT FILE...",
-        .about = "Imports CSV files and the exports of PostHog, Segment, Mixpanel, Amplitude,\n"
-                 "Umami and Tallyman. FILE may be compressed, a ZIP archive, a folder, or - for\n"
-                 "standard input. An import is hard to undo, so files are checked first. If it\n"
-                 "would have to guess, it stores nothing, names the remedy and exits with 2.\n"
-                 "Running it again creates no duplicates. Invalid lines are reported and skipped,\n"
-                 "and make the exit status 4.\n",
+        .about =
+            "Imports CSV files and the exports of PostHog, Segment, Mixpanel, Amplitude,\n"
+            "Umami and Tallyman. FILE may be compressed, a ZIP archive, a folder, or - for\n"
+            "standard input. Files are checked first. If the import would have to guess, it\n"
+            "stores nothing, names the remedy and exits with 2. Running it again creates no\n"
+            "duplicates. Invalid lines are reported and skipped, and make the exit status 4.\n"
+            "`import list` shows a project's imports, and `import undo` deletes one's events.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = ARGS_OPERANDS_MAX,

@@ -53,6 +53,7 @@
 #define COMMAND_STYLES(X) \
     X(project)            \
     X(event_retention)    \
+    X(import_undo)        \
     X(analyze)            \
     X(clickhouse)         \
     X(engine)             \

@@ -61,6 +61,20 @@ static int send_persons(struct job *job, struct err *e)
     return r != 0 ? r : person_sender_step(job, e);
 }
 
+/* One that waits or fails does not delay the other. */
+static int delete_projects_and_imports(struct job *job, struct err *e)
+{
+    struct err undo_error = {};
+    int undo = import_undo_step(job, &undo_error);
+
+    script_reset(job->clickhouse, false);
+    int r = project_cleanup_step(job, e);
+    if (r >= 0 && undo < 0) {
+        *e = undo_error;
+    }
+    return r < 0 || undo == 0 ? r : undo;
+}
+
 static const struct job_kind {
     const char *name; /* of the thread, and in the log; up to 15 bytes */
     job_step_fn *step;
@@ -101,7 +115,7 @@ static const struct job_kind {
         {"erasure-passes", erasure_passes_step, ALWAYS, USE_DELETE, WORKER_IDLE,
          JOB_SENDS | JOB_ON_DEMAND},
     [JOB_DELETIONS] =
-        {"deletions", project_cleanup_step, ALWAYS, USE_DELETE, 60 * SECOND, JOB_ON_DEMAND},
+        {"deletions", delete_projects_and_imports, ALWAYS, USE_DELETE, 60 * SECOND, JOB_ON_DEMAND},
     [JOB_PIPELINE_WATCH] =
         {"pipeline-watch", pipeline_watch_step, ALWAYS, USE_READ, WORKER_IDLE, 0},
     [JOB_PROBE] =

@@ -9,6 +9,6 @@ int jobs_start(const struct job_env *env, struct err *e) MUST_CHECK;
 /* Cancels their steps and waits for them. */
 void jobs_stop(void);
 
-job_step_fn user_erasures_step, erasure_passes_step, project_cleanup_step;
+job_step_fn user_erasures_step, erasure_passes_step, project_cleanup_step, import_undo_step;
 
 #endif

@@ -20,6 +20,7 @@
 #include "files/package/file_deletion.h"
 #include "jobs/database_scrub.h"
 #include "jobs/jobs.h"
+#include "jobs/senders.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "pipeline/export.h"
@@ -122,24 +123,9 @@ static int clear_queue(struct task *t, struct err *e)
 /* Waits until no thread holds anything that it read before the queue was cleared. */
 static int wait_for_senders(struct task *t, struct err *e)
 {
-    int r = 0;
+    int r = senders_await(t->job, e);
 
-    for (enum job_id id = 0; id < JOB_COUNT; id++) {
-        struct job_status sender = job_status(id);
-
-        while (r == 0 && (sender.flags & JOB_SENDS) != 0 &&
-               job_status(id).finished < sender.begun) {
-            r = nap(t, e);
-        }
-    }
-    if (t->env->sink != NULL) {
-        sink_fence(t->env->sink);
-        while (r == 0 && !sink_passed_fence(t->env->sink)) {
-            r = nap(t, e);
-        }
-    }
     job_wake(JOB_RETENTION); /* it may have reported a problem of this project */
-    t->job->deleter->quiet_since_ns = 0;
     return r;
 }
 

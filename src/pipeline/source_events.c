@@ -17,6 +17,7 @@
 #include "pipeline/loss_check.h"
 #include "store/pipelines/held.h"
 #include "store/projects/control.h"
+#include "store/queue/imports.h"
 
 /* The table is not ordered by event id, so a query may scan the project and should bring much. */
 #define REMOTE_ROWS_MAX      10000
@@ -27,8 +28,11 @@
 
 static atomic_uint remote_reads;
 
-#define LAST_REVISION     "SELECT value FROM meta WHERE name = 'last_revision'"
-#define MUTATIONS_WAITING "SELECT count(*) FROM mutation_outbox WHERE project = ?1"
+#define LAST_REVISION "SELECT value FROM meta WHERE name = 'last_revision'"
+/* An undo counts in the high bits, once it has cleared the queue. */
+#define MUTATIONS_WAITING                                                             \
+    "SELECT count(*) + (SELECT count(*) << 32 FROM imports INDEXED BY imports_undone" \
+    " WHERE step > 0 AND step > 1 AND project = ?1) FROM mutation_outbox WHERE project = ?1"
 
 static int64_t id_of(const struct position *position)
 {
@@ -181,9 +185,10 @@ static int query_remote(const struct page *page, int64_t *through, struct buf *r
 static int add_remote(struct page *page, const struct event_item *item, struct err *e)
 {
     int64_t deleted = 0;
-    int r = 0;
+    int r = sql_numbers(page->db, "SELECT " EVENT_IS_UNDONE("?1"), SQL_ARGS(SQL_INT(item->id)),
+                        &deleted, e);
 
-    if (page->revision != 0) {
+    if (r == 0 && page->revision != 0) {
         r = sql_numbers(page->db,
                         "SELECT 1 FROM mutation_audit"
                         " WHERE project = ?1 AND uuid = ?2 AND kind = 'deletion'",

@@ -26,6 +26,7 @@
 #include "store/projects/time_zone.h"
 #include "store/queue/delivered.h"
 #include "store/queue/event_row.h"
+#include "store/queue/imports.h"
 #include "store/schema_exports.h"
 #include "store/schema_persons.h"
 #include "store/schema_pipelines.h"
@@ -181,7 +182,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   key_sources,
                                                   SCHEMA_ENRICHMENT_FROM_ZONE,
                                                   closed_uploads,
-                                                  events_stored_once};
+                                                  events_stored_once,
+                                                  SCHEMA_IMPORTS};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

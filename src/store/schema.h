@@ -21,6 +21,7 @@
  *   person_refusals        person_refusals.h
  *   person_origins         person_origins.h
  *   person_id_index        person_index.h
+ *   imports, import_ranges imports.h
  *   shards                 shard_layout.h
  *   project_deletions      project_deletion.h
  *   receipts_pruned,
@@ -38,7 +39,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        35
+#define SCHEMA_VERSION        36
 #define SCHEMA_EVENT_ROWS     12 /* the version that added checksums and compression */
 #define SCHEMA_EVENT_LAYOUT   25
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */

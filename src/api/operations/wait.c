@@ -14,6 +14,7 @@
 #include "os/os.h"
 #include "store/mutations/user_erasure.h"
 #include "store/queue/delivered.h"
+#include "store/queue/imports.h"
 #include "store/sql.h"
 #include "worker/job.h"
 
@@ -63,6 +64,8 @@ static const struct backlog {
     {"project deletions", "SELECT max(requested_ms) FROM project_deletions",
      OWN("project_deletions") " AND requested_ms <= ?1 AND finished_ms IS NULL", JOB_DELETIONS,
      NULL},
+    {"imports that are being undone", "SELECT 0", OWN("imports") " AND " IMPORT_IS_BEING_UNDONE,
+     JOB_DELETIONS, NULL},
     // clang-format on
 };
 #define BACKLOGS (sizeof backlogs / sizeof *backlogs)

@@ -1,3 +1,4 @@
+/* A cell is split into its digits and what surrounds them. Anything unknown there makes it text. */
 #include "client/import/amount.h"
 
 #include "client/import/cell.h"

@@ -3,8 +3,10 @@
 #include "client/import/import.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 
+#include "base/hash.h"
 #include "base/thread.h"
 #include "os/os.h"
 #include "term/output.h"
@@ -41,7 +43,8 @@ struct import {
     struct import_totals *totals;
     struct batch batch[BATCHES];
     size_t filling;
-    bool connected; /* the server has responded before, so the address is right */
+    struct buf query; /* with the token, once the first batch is complete */
+    bool connected;   /* the server has responded before, so the address is right */
     uint64_t failing_since_ns, next_notice_ns;
 };
 
@@ -103,7 +106,8 @@ static bool count_response(struct import *im, const struct batch *b)
 static bool wait_to_retry(struct import *im, const struct batch *b, unsigned status)
 {
     bool full = b->result == 0 && client_answer_is(&b->response, status, "queue_full");
-    bool temporary = status == 0 ? im->connected : status == 429 || status >= 500;
+    bool undoing = b->result == 0 && client_answer_is(&b->response, status, "mutation_pending");
+    bool temporary = status == 0 ? im->connected : status == 429 || status >= 500 || undoing;
     uint64_t now_ns = os_clock_mono_ns();
 
     if (im->failing_since_ns == 0) {
@@ -168,12 +172,36 @@ static bool complete(struct import *im, struct batch *b)
     return true;
 }
 
+/* The options and the first rows identify an import, so a resumed one joins its record. */
+static bool make_token(struct import *im, const struct batch *first)
+{
+    uint8_t hash[SHA256_LEN];
+    struct sha256 state;
+
+    sha256_start(&state);
+    sha256_add(&state, first->request.query, strlen(first->request.query) + 1);
+    sha256_add(&state, first->text.ptr, first->text.len);
+    sha256_end(&state, hash);
+    for (size_t i = 0; i < IMPORT_TOKEN_CHARS / 2; i++) {
+        (void)snprintf(im->totals->token + 2 * i, 3, "%02x", hash[i]);
+    }
+    buf_printf(&im->query, "%s&import=%s%c", first->request.query, im->totals->token, '\0');
+    if (im->query.failed) {
+        output_error(IMPORT_VERB, "out of memory");
+    }
+    return !im->query.failed;
+}
+
 /* Sends the batch that was being filled, and frees the oldest one for filling. */
 static bool rotate(struct import *im)
 {
     struct batch *b = &im->batch[im->filling];
 
     if (b->count > 0) {
+        if (im->query.len == 0 && !make_token(im, b)) {
+            return false;
+        }
+        b->request.query = im->query.ptr;
         b->first = 0;
         b->size = b->count;
         b->sent = true;
@@ -244,6 +272,9 @@ void import_close(struct import *im)
         client_answer_free(&b->response);
         buf_free(&b->text);
         buf_free(&b->files);
+    }
+    if (im != nullptr) {
+        buf_free(&im->query);
     }
     free(im);
 }

@@ -10,10 +10,13 @@
 
 #define IMPORT_TOTALS "%" PRIu64 " imported, %" PRIu64 " duplicates, %" PRIu64 " invalid"
 
+constexpr size_t IMPORT_TOKEN_CHARS = 32;
+
 struct import;
 
 struct import_totals {
     uint64_t imported, duplicates, invalid, erased;
+    char token[IMPORT_TOKEN_CHARS + 1]; /* names the server's record; empty until a line is sent */
     struct import_messages messages;
 };
 

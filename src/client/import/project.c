@@ -5,9 +5,12 @@
 #include <stdlib.h>
 #include <sys/param.h>
 
+#include "base/text.h"
 #include "base/timefmt.h"
+#include "client/import/messages.h"
 #include "events/ingest/times.h"
 #include "net/net.h"
+#include "term/output.h"
 #include "json/field.h"
 
 #define BRIEF_S 10
@@ -238,6 +241,30 @@ const struct import_period *import_project_overlap(struct import_project *p, str
         live = find_overlap(p, name, time_us);
     }
     return live;
+}
+
+/* ---- the record ---- */
+
+int64_t import_project_finish(const struct import_project *p, const char *token)
+{
+    struct client_answer response = {};
+    struct err e = {};
+    char body[100];
+    uint64_t id = 0;
+
+    (void)snprintf(body, sizeof body, "{\"import\":\"%s\"}", token);
+    const struct client_request request = {
+        .path = "/import/finish", .post = true, .body = slice_cstr(body)};
+    if (fetch(p, request, false, &response, &e) == 0) {
+        (void)text_number(json_raw_or_empty(buf_slice(&response.body), "import_id"), 18, &id);
+    } else if (response.status != 404) { /* an older server keeps no records */
+        output_error(IMPORT_VERB,
+                     "warning: all rows are stored, but the import stays listed as "
+                     "unfinished: %s",
+                     e.text);
+    }
+    client_answer_free(&response);
+    return (int64_t)id;
 }
 
 void import_project_free(struct import_project *p)

@@ -48,6 +48,9 @@ void import_project_read(struct import_project *p);
  * the import's period. The result is valid until the next call, and is null after a failure. */
 const struct import_period *import_project_overlap(struct import_project *p, struct slice name,
                                                    int64_t time_us);
+/* Tells the server that the import with this token is complete. Returns its number, or 0 if it has
+ * none or the request has failed. */
+int64_t import_project_finish(const struct import_project *p, const char *token);
 void import_project_free(struct import_project *p);
 
 #endif

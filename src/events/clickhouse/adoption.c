@@ -24,6 +24,7 @@ static int requests_checksum(struct sqlite3 *db, int64_t *checksum, struct err *
                        " FROM (SELECT value AS n FROM meta WHERE name = 'last_revision'"
                        " UNION ALL SELECT until_ms FROM suppressions"
                        " UNION ALL SELECT requested_ms FROM project_deletions"
+                       " UNION ALL SELECT undone_ms FROM imports WHERE step > 0"
                        " UNION ALL SELECT project * days * 10007 FROM event_retention)",
                        NULL, checksum, e);
 }

@@ -125,8 +125,9 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
     const char *text = e != NULL ? e->text : "";
     char index[32];
     struct buf extra = {.ptr = index, .cap = sizeof index, .limit = sizeof index};
-    if (b->import && (code == ERR_TOO_MANY_EVENTS || code == ERR_BODY_TOO_LARGE)) {
-        /* The command then sends fewer lines, so this is no problem for the status. */
+    if (b->import && (code == ERR_TOO_MANY_EVENTS || code == ERR_BODY_TOO_LARGE ||
+                      code == ERR_MUTATION_PENDING)) {
+        /* The command then sends fewer lines or waits, so this is no problem for the status. */
         http_answer_error(b->req, code, text, (struct slice){0});
         return;
     }

@@ -15,6 +15,7 @@
 #include "events/ingest/internal.h"
 #include "events/ingest/times.h"
 #include "os/os.h"
+#include "store/queue/imports.h"
 #include "json/read.h"
 
 /* Query times that mean a year up to 2020 are seconds, not milliseconds (spec/capture.md A2). */
@@ -207,6 +208,8 @@ static void take_pair(struct capture_batch *b, struct slice name, struct slice v
     int64_t ms;
     if (b->import) {
         b->source = slice_eq(name, SLICE("source")) ? value : b->source;
+        b->record.token = slice_eq(name, SLICE("import")) ? value : b->record.token;
+        b->record.name = slice_eq(name, SLICE("name")) ? value : b->record.name;
         b->dry_run |= slice_eq(name, SLICE("dry_run")) && !slice_eq(value, SLICE("false"));
     } else if (b->dialect == CAPTURE_SEGMENT) {
         /* A beacon cannot set headers. A key in the body replaces this one. */
@@ -307,7 +310,8 @@ static int read_key(struct capture_batch *b, struct err *e)
         return 0;
     case CAPTURE_NATIVE:
         r = native_access(b->c, b->req, &project, &caller, e);
-        source = caller.kind == CALLER_SOCKET ? SLICE("native") : slice_cstr(caller.name);
+        source =
+            caller.kind == CALLER_SOCKET && !b->import ? SLICE("native") : slice_cstr(caller.name);
         b->may_delete = b->import && auth_allows(b->c->store, &caller, project, SCOPE_EVENTS_EDIT);
         return r != 0 ? r : capture_keep_project(b, project, source, e);
     case CAPTURE_POSTHOG:
@@ -319,11 +323,17 @@ static int read_key(struct capture_batch *b, struct err *e)
 /* The source is part of an event's identity, so it must not change with the caller's key. */
 static int read_import_source(struct capture_batch *b, struct err *e)
 {
+    b->record.actor = b->source;
     b->source = SLICE("import");
     int r = read_query(b, e);
     if (r == 0 && !control_is_key_name(b->source)) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "source must be 1 to 64 characters of A-Z a-z 0-9 _ . -");
+    }
+    if (r == 0 && (b->record.token.len > IMPORT_TOKEN_BYTES_MAX ||
+                   b->record.name.len > IMPORT_NAME_BYTES_MAX)) {
+        return err_set(e, ERR_INVALID_REQUEST, "import may have %zu bytes, and name %zu",
+                       IMPORT_TOKEN_BYTES_MAX, IMPORT_NAME_BYTES_MAX);
     }
     return r;
 }

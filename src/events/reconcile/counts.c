@@ -18,7 +18,7 @@
 /* One project and day. */
 struct cell {
     int64_t events, revisions, oldest_day, changed, first_id, missing; /* in SQLite */
-    bool resent, has_copies, has_expired;
+    bool resent, has_copies, has_expired, awaits_undo;
     struct delivered_day found;
     int64_t first_live_id; /* of those found; a tombstone can be on another day than its event */
     bool explained;        /* the operator has caused the shortfall, so it is no loss */
@@ -64,7 +64,8 @@ static int add_expected(void *ctx, struct sqlite3_stmt *row, struct err *e)
         MISSING,
         RESENT,
         HAS_COPIES,
-        HAS_EXPIRED
+        HAS_EXPIRED,
+        AWAITS_UNDO
     };
     struct page *page = ctx;
     int64_t slot = sqlite3_column_int64(row, SLOT);
@@ -83,7 +84,8 @@ static int add_expected(void *ctx, struct sqlite3_stmt *row, struct err *e)
                           .missing = sqlite3_column_int64(row, MISSING),
                           .resent = sqlite3_column_int(row, RESENT),
                           .has_copies = sqlite3_column_int(row, HAS_COPIES),
-                          .has_expired = sqlite3_column_int(row, HAS_EXPIRED)};
+                          .has_expired = sqlite3_column_int(row, HAS_EXPIRED),
+                          .awaits_undo = sqlite3_column_int(row, AWAITS_UNDO)};
     }
     return 0;
 }
@@ -160,7 +162,7 @@ static int read_found(struct page *page, struct err *e)
                                           .last_id = statement_number(row, "last_id")};
     }
     for (int i = 0; i < cell_count(page); i++) {
-        too_few |= page->cell[i].found.events < page->cell[i].events;
+        too_few |= page->cell[i].found.events < page->cell[i].events && !page->cell[i].awaits_undo;
     }
     return r != 0 ? r : too_few;
 }
@@ -256,7 +258,8 @@ static int save_cell(struct page *page, struct store *s, int offset, struct err 
     const struct cell *c = &page->cell[page->saved * WINDOW_DAYS + (size_t)offset];
     struct pass *p = page->pass;
     struct delivered_day change = c->found;
-    int64_t copies = -1; /* stays if the project is gone */
+    enum : uint8_t { COPIES, AWAITS_UNDO, COLUMNS };
+    int64_t now[COLUMNS] = {[COPIES] = -1}; /* stays if the project is gone */
 
     change.day = page->first_day + offset;
     change.events -= c->events;
@@ -268,16 +271,18 @@ static int save_cell(struct page *page, struct store *s, int offset, struct err 
     if (!suspect && c->changed == 0 && !c->has_copies) {
         return 0;
     }
-    if (change.events > 0) {
-        change.events = surplus_to_expect(page, c, change.events);
-        p->expired_returned |= c->has_expired && change.events > 0;
-    }
     const struct sql_arg project = NAMED_INT(":project", page->project[page->saved]);
     const struct sql_arg day = NAMED_INT(":day", change.day);
     int r = pass_each(store_db(s), "{{copies being deleted}}", SQL_ARGS(project, day),
-                      pass_copy_numbers, &copies, e);
-    if (r != 0 || copies < 0) {
+                      pass_copy_numbers, now, e);
+    int64_t copies = now[COPIES];
+    /* The end of the undo has the day compared. */
+    if (r != 0 || copies < 0 || c->awaits_undo || now[AWAITS_UNDO] != 0) {
         return r;
+    }
+    if (change.events > 0) {
+        change.events = surplus_to_expect(page, c, change.events);
+        p->expired_returned |= c->has_expired && change.events > 0;
     }
     int64_t shortfall = MAX(-change.events, 0), gone = MAX(shortfall - copies, 0);
     copies = copies_are_settled(p) ? 0 : MAX(copies - shortfall, 0);

@@ -117,6 +117,13 @@ int repairs_search(struct pass *p, struct err *e) MUST_CHECK;
 /* Between passes: goes on with the days that had to wait for other jobs. */
 int repairs_continue(struct pass *p, struct err *e) MUST_CHECK;
 
+/* ---- undone_imports.c ---- */
+
+/* Has the rows deleted again that an undone import has on a day that is due. */
+int undone_imports_find(struct pass *p, struct err *e) MUST_CHECK;
+/* Adds the number of rows of the project's undone imports to *rows. */
+int undone_imports_count(struct pass *p, int64_t project, int64_t *rows, struct err *e) MUST_CHECK;
+
 /* ---- deleted_projects.c ---- */
 
 /* Marks or reports the deleted projects that have rows from this day on. */

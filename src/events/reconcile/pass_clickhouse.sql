@@ -150,8 +150,8 @@ SELECT count() AS n FROM tallyman.person_ids_v1 FINAL
 WHERE project = {{project}} AND is_deleted = 0 AND upper(replaceAll(toString(id_hash), '-', '')) IN (SELECT hash FROM {{erasures}})
 {{reading}}
 
--- Here {{page}} is the retention's condition.
--- name: count expired events
+-- Here {{page}} is the condition of a retention or an undone import.
+-- name: count selected events
 SELECT count() AS n FROM tallyman.events_v2 WHERE {{page}}
 {{reading}}
 

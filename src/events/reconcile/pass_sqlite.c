@@ -2,6 +2,7 @@
 #include "events/reconcile/pass.h"
 #include "store/mutations/suppression.h"
 #include "store/mutations/user_erasure.h"
+#include "store/queue/imports.h"
 #include "store/restore/review.h"
 #include "store/sql_parts.h"
 
@@ -14,6 +15,8 @@ int pass_each(struct sqlite3 *db, const char *sql, const struct sql_arg *args, s
         {"has expired", .sql = DAY_HAS_EXPIRED}, {"restored", .sql = RESTORED_US},
         {"is newest", .sql = MUTATION_IS_NEWEST}, {"is live", .sql = PROJECT_IS_LIVE("project")},
         {"erased ID", .sql = SUPPRESSED_ID}, {"awaiting replaced parts", .sql = STEP_LIFETIME},
+        {"is being undone", .sql = IMPORT_IS_BEING_UNDONE},
+        {"awaits an undo", .sql = DAY_IS_BEING_UNDONE("d.project", "d.day")},
         {"physically erased ID", .sql = SUPPRESSED_PHYSICALLY});
 
     return sql_parts_each(db, &(struct sql_scope){pass_sqlite_sql, values, NULL}, sql, args, fn,

@@ -8,7 +8,7 @@
 --   removed              events that the operator deleted in ClickHouse; their IDs are at most removed_through
 --   accepted_through     the last ID when the operator gave up a loss
 --   resent               a lost event was accepted again, under a new ID
---   copies               second copies that the server is deleting, whose absence is no loss
+--   copies               second copies and events of undone imports that the server is deleting, whose absence is no loss
 --   suspect              the day's state
 
 -- ---- The states of a day. A test for `suspect > {{checked}}` lets SQLite use a partial index. ----
@@ -69,7 +69,7 @@ SELECT id, name, first_id, last_id FROM {{page of projects}} JOIN projects ON id
 
 -- name: expected
 SELECT dense_rank() OVER (ORDER BY p.project) - 1, p.project, day, events, revisions, oldest_day, changed,
-  min(d.first_id, d.last_id), missing, resent, copies > 0, {{has expired}}
+  min(d.first_id, d.last_id), missing, resent, copies > 0, {{has expired}}, {{awaits an undo}}
 FROM {{page of projects}} p
   LEFT JOIN delivered_days d ON d.project = p.project AND day >= :first_day AND day < :first_day + :days
 
@@ -90,7 +90,8 @@ FROM delivered_days JOIN compared_days USING (day) WHERE events > 0 AND parts !=
 
 -- No row if the project is gone.
 -- name: copies being deleted
-SELECT (SELECT copies FROM delivered_days WHERE project = :project AND day = :day) FROM projects WHERE id = :project
+SELECT copies, {{awaits an undo}}
+FROM (SELECT id AS project, :day AS day FROM projects WHERE id = :project) d LEFT JOIN delivered_days USING (project, day)
 
 -- :surplus is negative for a shortfall. A shortfall on a day that has expired makes nothing suspect.
 -- name: save the comparison
@@ -129,11 +130,13 @@ WHERE suspect > {{checked}} AND project > :after AND {{is live}}
 -- name: project with suspect mutations
 {{suspect days}} AND suspect = {{check mutations}} GROUP BY project ORDER BY project LIMIT 1
 
--- A physical erasure removes the rows that tombstones hide, so those must have been sent again.
+-- A physical erasure removes the rows that tombstones hide, so those must have been sent again. A row of an undone
+-- import can have the UUID of another user's event.
 -- name: project with suspect erasures
 {{suspect days}} AND suspect = {{check erasures}}
   AND project NOT IN (SELECT project FROM user_erasures WHERE finished_ms = 0 AND step <> {{awaiting replaced parts}})
   AND project NOT IN (SELECT project FROM {{resent deletions}})
+  AND project NOT IN (SELECT project FROM imports WHERE {{is being undone}})
 GROUP BY project ORDER BY project LIMIT 1
 
 -- name: end the check of mutations

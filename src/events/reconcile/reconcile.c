@@ -12,6 +12,8 @@
  *    decision are only in memory, so their caller must repeat them.
  * 2. Look for rows of deleted projects, and mark those projects as `returned` (deleted_projects.c).
  *    The mark stays until step 6 has ended, and marking again changes nothing.
+ *    Rows of an undone import go back to its job (undone_imports.c), and step 3 leaves out its
+ *    days until that has finished.
  * 3. Count each project's events on those days (counts.c). One transaction records a difference as
  *    lost, removed by the operator or returned, corrects the expected count, and makes the day
  *    suspect. The checksum of a day's parts is stored after its last project. So a crash counts
@@ -180,6 +182,7 @@ static int compare(struct pass *p, const struct schedule *schedule, bool all, st
         first++;
     }
     r = r != 0 || p->is_drill ? r : deleted_projects_find(p, first, e);
+    r = r != 0 || !p->adopted ? r : undone_imports_find(p, e);
     r = r != 0 ? r : counts_compare(p, e);
     free(p->days);
     return r;

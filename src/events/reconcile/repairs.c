@@ -283,12 +283,13 @@ static int survey_project(struct repair *t, struct err *e)
     int64_t expired = 0;
     int r = each_page(t, "{{deletions}}", count_deleted, e);
 
+    r = r != 0 ? r : undone_imports_count(t->pass, t->project, &t->deleted, e);
     r = r != 0 ? r : search_erasures(t, e);
     r = r != 0 ? r : each_page(t, "{{deleted persons}}", count_persons, e);
     buf_clear(&t->page.text);
     r = r != 0 ? r : event_retention_put_expired(t->pass->job->db, t->project, &t->page.text, e);
     if (r == 0 && t->page.text.len != 0) {
-        r = search(t, "{{count expired events}}", e);
+        r = search(t, "{{count selected events}}", e);
         expired = script_column(t->pass->s, "n");
     }
     if (r == 0 && t->deleted + t->erased + expired + t->persons != 0) {

@@ -7,6 +7,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "events/table/query_table_internal.h"
+#include "store/queue/imports.h"
 #include "store/sql.h"
 
 #define WHY_BYTES 200
@@ -24,6 +25,9 @@ static const struct {
                                   " WHERE x.id = ?1 AND physical"},
     [REMOVAL_PROJECT] = {.query = "SELECT 'the deletion of project ' || name FROM project_deletions"
                                   " WHERE project = ?1 AND purged_below >= 0"},
+    [REMOVAL_IMPORT] = {.query = "SELECT 'the undo of import ' || ?1 || ' of project ' || p.name"
+                                 " FROM imports i JOIN projects p ON p.id = project"
+                                 " WHERE i.id = ?1 AND " IMPORT_DELETES_ITS_ROWS},
     [REMOVAL_RETENTION] = {.query = "SELECT 'the retention of ' || group_concat(name, ', ')"
                                     " FROM event_retention JOIN projects ON id = project"
                                     " WHERE deleting_ms > 0 AND ?1 IN (0, project)"},

@@ -13,6 +13,7 @@ enum removal_reason {
     REMOVAL_DELETION, /* a revision */
     REMOVAL_ERASURE,  /* a physical erasure */
     REMOVAL_PROJECT,  /* a deleted project */
+    REMOVAL_IMPORT,   /* an undone import */
     REMOVAL_RETENTION,
     /* For these, the caller has just read the rows that stay. */
     REMOVAL_COPY,

@@ -6,6 +6,7 @@
 #include "os/os.h"
 #include "store/internal.h"
 #include "store/pipelines/held.h"
+#include "store/queue/imports.h"
 #include "store/shard_layout.h"
 #include "store/sql.h"
 
@@ -183,11 +184,24 @@ static int check_copy_remains(struct store *s, const struct event_head *head,
     return r;
 }
 
+/* A correction would write the event again. A deletion is accepted, since an erasure must not
+ * depend on the undo's progress. */
+static int check_import_stands(struct store *s, int64_t event_id, struct err *e)
+{
+    int64_t undone = 0;
+    int r = sql_numbers(s->db, "SELECT " EVENT_IS_UNDONE("?1"), SQL_ARGS(SQL_INT(event_id)),
+                        &undone, e);
+
+    return r == 0 && undone != 0 ? err_set(e, ERR_EVENT_DELETED, "the event's import was undone")
+                                 : r;
+}
+
 int mutation_accept(struct store *s, const struct event_head *head, struct mutation *m,
                     struct err *e)
 {
     ensure(s->in_job);
     int r = head->deleted ? check_copy_remains(s, head, m, e) : 0;
+    r = r != 0 || m->deletion ? r : check_import_stands(s, head->event_id, e);
     if (r != 0) {
         return r;
     }

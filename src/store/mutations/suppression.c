@@ -36,7 +36,10 @@ int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
         " AND NOT (kind = " SUPPRESSED_CORRECTION " AND erased.revision = ?10)"
         " UNION ALL SELECT 1 FROM projects p CROSS JOIN mutation_audit a INDEXED BY mutation_heads"
         " WHERE p.name IN (?1, ?2) AND a.project = p.id AND uuid = ?5 AND revision > ?6"
-        " AND (kind = 'deletion' OR state <> 'cancelled')";
+        " AND (kind = 'deletion' OR state <> 'cancelled')"
+        " UNION ALL SELECT 1 FROM (SELECT * FROM import_ranges WHERE first_id <= ?8"
+        "  ORDER BY first_id DESC LIMIT 1)"
+        " WHERE undone_ms > 0 AND ?8 <= last_id AND ?9 BETWEEN first_ms AND last_ms";
     bool found = false;
     int r = *kept != NULL ? 0 : db_prepare(db, sql, kept, e);
 

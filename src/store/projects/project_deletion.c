@@ -29,6 +29,7 @@ static const struct {
     {"erased_id_links", "hash"},
     {"erasure_filler", "id"},
     {"events_held", "id"},
+    {"imports", "id"}, /* a trigger removes its ranges */
     {"person_origins", "origin"},
     {"person_ids", "id"}, /* triggers remove its index entries */
     {"persons", "id"},

@@ -8,6 +8,7 @@
 #include "store/mutations/suppression.h"
 #include "store/mutations/user_erasure.h"
 #include "store/projects/project_deletion.h"
+#include "store/queue/imports.h"
 #include "store/restore/fence.h"
 #include "store/schema.h"
 
@@ -57,6 +58,9 @@ int store_prepare_newer(const char *path, uint64_t undo_from_ms, struct err *e)
     r = r != 0 ? r
                : sql_run(db, "UPDATE person_ids SET deleted_us = 0 WHERE deleted_us >= ?1 * 1000",
                          from, e);
+    r = r != 0
+            ? r
+            : sql_run(db, "UPDATE import_ranges SET undone_ms = 0 WHERE undone_ms >= ?1", from, e);
     sqlite3_close(db);
     return r;
 }
@@ -155,6 +159,7 @@ static int carry_keys(const char *path, const char *newer, struct carried *out, 
         (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);
         r = db_number(db,
                       "SELECT EXISTS(SELECT 1 FROM newer.suppressions)"
+                      " OR EXISTS(SELECT 1 FROM newer.import_ranges WHERE undone_ms > 0)"
                       " OR EXISTS(SELECT 1 FROM newer.page_groups)"
                       " OR EXISTS(SELECT 1 FROM newer.report_exclusions)"
                       " OR EXISTS(SELECT 1 FROM newer.person_ids WHERE deleted_us > 0)",
@@ -244,6 +249,7 @@ static int carry_job(struct store_job *job, struct store *s, struct err *e)
     int r =
         sql_each(db, "SELECT p.id, n.hash" NEW("= " SUPPRESSED_DELETION), NULL, delete_event, c, e);
 
+    r = r != 0 ? r : imports_carry(s, &c->out->events, e);
     r = r != 0 ? r : sql_each(db, persons_sql, NULL, delete_person_id, c, e);
     r = r != 0 ? r : db_exec(db, CARRY_SETTING("page_groups", "patterns"), e);
     r = r != 0 ? r : db_exec(db, CARRY_SETTING("report_exclusions", "rules"), e);

@@ -200,7 +200,12 @@ static int check_pruned(struct verify_run *v, struct sums *s, bool *whole)
     struct err e = {0};
     int64_t projects = 0;
     int r = pruned_filter_load(&filter, v->db, &e);
-    r = r != 0 ? r : db_number(v->db, "SELECT count(*) FROM receipts_pruned", 0, &projects, &e);
+    r = r != 0 ? r
+               : db_number(v->db,
+                           v->version >= 36
+                               ? "SELECT count(*) FROM receipts_pruned WHERE receipts > freed"
+                               : "SELECT count(*) FROM receipts_pruned",
+                           0, &projects, &e);
     if (r == 0 && filter.damaged_blocks > 0) {
         verify_tell(v, VERIFY_KIND_DAMAGE, "receipt_filter has %lld damaged blocks",
                     (long long)filter.damaged_blocks);

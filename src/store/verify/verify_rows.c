@@ -11,6 +11,7 @@
 #include "store/destination/settings.h"
 #include "store/queue/delivered.h"
 #include "store/queue/event_row.h"
+#include "store/queue/imports.h"
 #include "store/schema.h"
 #include "store/schema_exports.h"
 #include "store/schema_persons.h"
@@ -237,6 +238,8 @@ static const struct walk walks[] = {
     {"page_groups", 30, INT32_MAX, 1, PAGE_GROUPS, {K(PROJECT), K(PROJECT)}, 2},
     {"project_time_zones", 27, INT32_MAX, 1, TIME_ZONES, {K(PROJECT)}, 1},
     {"console_sessions", 31, INT32_MAX, 1, CONSOLE_SESSIONS, {K(PROJECT)}, 1},
+    {"imports", 36, INT32_MAX, 1, VERIFY_IMPORTS, {K(PROJECT)}, 1},
+    {"import_ranges", 36, INT32_MAX, 1, VERIFY_IMPORT_RANGES, {K(NEXT_ID)}, 1},
     {"shards", 24, INT32_MAX, 1, SHARDS, {K(NEXT_ID)}, 1},
     {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},

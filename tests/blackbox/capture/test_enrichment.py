@@ -173,7 +173,9 @@ def test_a_project_enriched_before_the_upgrade_uses_zones():
         server, renewed, untouched = running.server, enriched(running), enriched(running)
         assert server.stop() == 0
         with contextlib.closing(sqlite3.connect(server.data / "tallyman.sqlite")) as db:
-            db.executescript("ALTER TABLE enriched_projects DROP from_zone; PRAGMA user_version = 32")
+            db.executescript("ALTER TABLE enriched_projects DROP from_zone; DROP TABLE imports;"
+                             "DROP TABLE import_ranges; ALTER TABLE receipts_pruned DROP freed;"
+                             "PRAGMA user_version = 32")
         server.start()
         server.cli("project", "set", renewed.name, "--enrich", check=0)
         server.cli("project", "set", untouched.name, "--timezone", "Asia/Tokyo", check=0)

@@ -317,6 +317,7 @@ def test_events_from_before_the_upgrade_are_counted_from_clickhouse(server):
                               "DROP TABLE page_groups; DROP TABLE saved_queries; DROP TABLE console_sessions; "
                               "CREATE TABLE saved_queries(project, name, updated_ms, sql); "
                               "ALTER TABLE keys DROP sources; ALTER TABLE enriched_projects DROP from_zone; "
+                              "DROP TABLE imports; DROP TABLE import_ranges; ALTER TABLE receipts_pruned DROP freed; "
                               "ALTER TABLE project_deletions DROP returned; PRAGMA user_version = 27")
         server.start()
         check_clean(site)

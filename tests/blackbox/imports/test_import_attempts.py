@@ -1,4 +1,4 @@
-"""Undoing an import, --attempt, and the question at an overlap."""
+"""Undoing an import that has no record, --attempt, and the question at an overlap."""
 import contextlib
 import hashlib
 import json
@@ -23,7 +23,7 @@ from import_services import lines, umami
 from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.costly
-PAGE = (ROOT / "docs/guides/undo-an-import.md").read_text()
+PAGE = (ROOT / "docs/reference/undo-older-imports.md").read_text()
 
 
 @pytest.fixture(scope="module")

@@ -53,6 +53,10 @@ def run_every_job(server, rows):
         server.cli("quarantine", "retry", shop.name, "--all", check=0)
         assert trial.request("DELETE", f"/api/v1/projects/{trial.name}").status == 202
     server.settle()
+    rows_file = "".join(f"order,u,2024-01-01T00:00:00Z,{n}\n" for n in range(rows))
+    undone = server.cli("import", shop.name, "-", "--yes", "--json", check=0,
+                        input="event,distinct_id,timestamp,n\n" + rows_file).stdout
+    server.cli("import", "undo", shop.name, json.loads(undone)["import_id"], "--yes", check=0)
     assert shop.request("DELETE", hook.path).status < 300
     server.cli("rejected", "clear", shop.name, "--yes", check=0)
     server.cli("person", "rebuild", shop.name, "--yes", check=0)

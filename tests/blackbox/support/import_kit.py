@@ -17,5 +17,6 @@ def run(server, project, *args, check=0, erased=0, **kw):
     result = server.cli("import", "--project", project.name, "--json", *args, check=check, **kw)
     assert result.stdout, result.stderr
     totals = json.loads(result.stdout)
+    totals.pop("import_id", None)
     assert (totals.pop("complete"), totals.pop("erased")) == (check not in (1, 2), erased), result.stderr
     return tuple(totals.values()), result.stderr

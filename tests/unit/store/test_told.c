@@ -545,13 +545,18 @@ static void test_going_forward(void **state)
         "DROP TABLE mutation_audit; DROP TABLE mutation_outbox; DROP TABLE shards;"
         "ALTER TABLE events DROP COLUMN checksum; ALTER TABLE events DROP COLUMN text_bytes;"
         "DROP INDEX quarantine_damaged; ALTER TABLE events DROP COLUMN layout;"
-        "ALTER TABLE keys DROP sources;"
+        "ALTER TABLE keys DROP sources; DROP TABLE imports; DROP TABLE import_ranges;"
         "DROP TABLE artifact_projects; PRAGMA user_version=2",
         "DELETE FROM delivery_ready; DELETE FROM project_counters",
     };
-    const struct told_op op = {
-        "bring forward", begin_file, run_open, end_same, {QUIET, FILTER, GAUGES, ACTIVE, STOPPED, MARK},
-        false,           0,          2};
+    const struct told_op op = {"bring forward",
+                               begin_file,
+                               run_open,
+                               end_same,
+                               {QUIET, FILTER, GAUGES, ACTIVE, STOPPED, MARK},
+                               false,
+                               0,
+                               2};
     (void)state;
     for (size_t i = 0; i < sizeof older / sizeof *older; i++) {
         struct world w = world;

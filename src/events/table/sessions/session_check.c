@@ -7,6 +7,7 @@
 #include "events/table/sessions/session_table.h"
 #include "os/os.h"
 #include "store/projects/event_retention.h"
+#include "store/queue/imports.h"
 #include "store/sql.h"
 
 #define LOOK_NS    (60 * NS_PER_S)
@@ -28,7 +29,11 @@ bool session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *co
     size_t start = condition->len;
     int r = event_retention_put_deleting(db, condition, &e);
     bool expiring = condition->len > start;
-    buf_put_cstr(condition, expiring ? ")" : "false)");
+    buf_put_cstr(condition, expiring ? "" : "false");
+    start = condition->len;
+    r = r != 0 ? r : imports_put_hours(db, 0, condition, &e);
+    expiring |= condition->len > start;
+    buf_put_char(condition, ')');
     start = condition->len;
     if (r != 0 || sql_each(db, "SELECT name FROM project_deletions WHERE finished_ms IS NULL", NULL,
                            exclude_project, condition, &e) != 0) {
@@ -77,8 +82,9 @@ bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_me
     return differs;
 }
 
-/* Undoing an import changes one project, and the others keep their sessions. A change to two, such
- * as a dropped partition, has probably reached all, whose reports must not wait for their turn. */
+/* A deletion by hand usually changes one project, and the others keep their sessions. A change to
+ * two, such as a dropped partition, has probably reached all, whose reports must not wait for their
+ * turn. */
 static bool clear_changed(struct script *s, struct sqlite3 *db, enum session_measure measure)
 {
     char project[PROJECT_NAME_MAX + 1] = "";
