@@ -9,8 +9,9 @@
  * of folders that no longer exist and were not sent for over a year. */
 int put_command_open_folders(struct put_state *s, const struct put_target *target,
                              struct put_files *files, struct err *e) MUST_CHECK;
-/* Saves the files that are not finished, and marks them so. With `takes_over`, it takes the rows of the idle commands
- * that share a file or a whole folder, and stops waiting for what that folder no longer has. */
+/* Saves the files that are not finished, and marks them so. With `takes_over`, it takes the rows of
+ * the idle commands that share a file or a whole folder, and stops waiting for what that folder no
+ * longer has. */
 int put_command_begin(struct put_state *s, const struct put_target *target,
                       const struct put_files *files, bool takes_over, struct err *e) MUST_CHECK;
 

@@ -241,7 +241,7 @@ static void rows_contradict(void **state)
          "package %L: no such state: odd"},
         {"DROP INDEX deliveries_due", "schema: index deliveries_due is missing or different"},
         {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
-        {"PRAGMA user_version=9", "schema version 9; this program supports 3 to 4"},
+        {"PRAGMA user_version=9", "schema version 9; this program supports 3 to 5"},
         {"DELETE FROM listing", "the table listing does not match the rows it is derived from"},
         {"UPDATE listing_totals SET bytes = bytes + 1",
          "the table listing_totals does not match the rows it is derived from"},
