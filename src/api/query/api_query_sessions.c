@@ -31,10 +31,7 @@ bool manage_query_stands(const struct manage_query *q, const struct session_sour
            session_table_held(manage_query_table(q), source);
 }
 
-/* A session that meets a condition on its start has a part that began then. */
-#define THAT_BEGAN                                                           \
-    "(session_key, owner) IN (SELECT session_key, {{owner}} FROM (SELECT * " \
-    "FROM ({{starts}}) WHERE {{condition}}) AS parts {{join persons}})"
+#define THAT_BEGAN(rows) "(SELECT * FROM (" rows ") WHERE {{may have begun then}})"
 
 static bool run_on_sessions(struct manage_query *q)
 {
@@ -51,8 +48,10 @@ static bool run_on_sessions(struct manage_query *q)
         const struct sql_value *values = SQL_VALUES(
             {"source", .sql = source.sql.ptr}, {"condition", .text = &condition},
             {"rest", .text = &rest}, {"and is wanted", .sql = ""}, {"starts", .text = &starts},
-            {"parts of the view", .sql = "({{source}})"}, {"times of parts", .sql = "({{starts}})"},
-            {"stream is wanted", .sql = condition.len != 0 ? THAT_BEGAN : "1"});
+            {"parts of the view",
+             .sql = condition.len != 0 ? THAT_BEGAN("{{source}}") : "({{source}})"},
+            {"times of parts",
+             .sql = condition.len != 0 ? THAT_BEGAN("{{starts}}") : "({{starts}})"});
 
         columns.len = starts.len = 0;
         buf_put_cstr(&columns, "project, sender, anonymous_id, session_key, timed, began, ended, "
