@@ -151,7 +151,7 @@ void backup_target_load(const char *data, const char *target, struct backup_targ
 {
     /* A byte that is not UTF-8 is stored as three. */
     constexpr size_t KEPT_BYTES = (sizeof out->name - 1) / 3;
-    char name[OS_PATH_BYTES];
+    char name[OS_PATH_BYTES] = "";
 
     *out = (struct backup_target){};
     normalize(target, name);

@@ -19,7 +19,7 @@ from test_backup_retention import fill
 from tracer import wrapper
 from waiting import HANG_SECONDS, wait_for
 
-pytestmark = pytest.mark.no_engine
+pytestmark = [pytest.mark.no_engine, pytest.mark.costly]
 
 
 @pytest.fixture
@@ -37,7 +37,6 @@ def with_bad_sector(workdir, path, *args):
     return subprocess.run([*strace, BINARY, *args], capture_output=True, text=True, timeout=HANG_SECONDS)
 
 
-@pytest.mark.costly
 @pytest.mark.privileged
 def test_whichever_file_is_damaged_on_a_full_disk_a_new_backup_is_made(mounts, make_server, workdir):  # noqa: F811
     disk = mounts.mount(workdir / "disk", mounts.image("disk", mib=8))
@@ -148,7 +147,6 @@ def test_a_bucket_goes_on_after_its_own_latest_list_is_damaged(server, remote): 
 
 # ---- restores ----
 
-@pytest.mark.costly
 def test_a_restore_leaves_out_only_the_damaged_file(make_server, place, workdir):
     world = World(make_server(env=ENV), workdir)
     world.append()
@@ -239,7 +237,7 @@ def test_decisions_come_from_the_newest_intact_backup(server, make_server, place
     assert [client.request("GET", "mutations", key=key["token"]).status for key in keys] == [401, 401, 200]
     assert ("restore_unreviewed", "") in problems(client.server)
 
-    listed = [json.loads(line) for line in tallyman("restore", *map(str, target), "--list", "--json").stdout.splitlines()]
+    listed = map(json.loads, tallyman("restore", *map(str, target), "--list", "--json").stdout.splitlines())
     second, = (backup["made_at"] for backup in listed if backup["number"] == 2)
     done = run("restore", *target, "--number", 1, "--data", workdir / "undone", "--undo-from", second, code=4)
     assert "revoked keys and grants: 2" in done.stderr and "erased history payloads: 0" in done.stderr

@@ -4,7 +4,7 @@ Each test compares its figures at once, so that a run on another release prints 
 import pytest
 from backup_kit import Timeline, append
 
-pytestmark = pytest.mark.no_engine
+pytestmark = [pytest.mark.no_engine, pytest.mark.costly]
 HOUR = 1 / 24
 
 

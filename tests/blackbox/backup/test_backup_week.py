@@ -8,7 +8,7 @@ from artifact_world import ENV
 from backup_kit import Timeline, append, numbers, upload
 from file_systems import mounts  # noqa: F401
 
-pytestmark = pytest.mark.no_engine
+pytestmark = [pytest.mark.no_engine, pytest.mark.costly]
 
 
 @pytest.fixture
