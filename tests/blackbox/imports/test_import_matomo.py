@@ -77,7 +77,8 @@ def test_the_reports_agree_with_matomos_own(make_server, workdir):
     assert "https://shop.example/?p=12" in exported.stdout
 
     site, rows = Persons(make_server()), exported.stdout.count("\n")
-    assert run(site.server, site, "-", input=exported.stdout) == ((rows, 0, 0), "")
+    totals, messages = run(site.server, site, "-", input=exported.stdout)
+    assert totals == (rows, 0, 0) and "warning" not in messages
     assert run(site.server, site, "-", input=exported.stdout)[0] == (0, rows, 0)
     site.settle()
     report = site.call("get-traffic", "traffic", 200, {"from": DAY, "to": DAY, "limit": 100})

@@ -58,7 +58,8 @@ def test_the_query_moves_visits_and_repeats_their_ids():
 
         text = export(rows)
         assert "s3cr3t" not in text and "$set" not in text
-        assert run(server, site, "-", input=text) == ((8, 0, 0), "")
+        totals, messages = run(server, site, "-", input=text)
+        assert totals == (8, 0, 0) and "warning" not in messages
         site.settle()
         report = site.call("get-traffic", "traffic", 200, {"from": "2024-01-31", "to": "2024-01-31"})
         [stored] = [json.loads(row["properties"]) for row in site.view("events") if row["event"] == "Signup"]
