@@ -298,7 +298,8 @@ def test_a_nightly_import_is_asked_once_about_an_overlap(client, load_file):
     client.settle()
 
     def night(n, *flags, name="order", **expected):
-        result = load_file(HEADER + f"{name},ann,{rfc3339(now - 60 + n)},{n},\n", "--id", "order_id", *flags, **expected)
+        row = f"{name},ann,{rfc3339(now - 60 + n)},{n},\n"
+        result = load_file(HEADER + row, "--id", "order_id", *flags, **expected)
         client.settle()
         return result
 

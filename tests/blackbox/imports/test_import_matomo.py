@@ -38,7 +38,8 @@ def planned_visits():
     rng, requests, visitors = random.Random(1), [], VISITS * 4 // 5
     for n in range(VISITS):
         own = random.Random(n % visitors)
-        visit = {"idsite": 1, "_id": f"{own.getrandbits(64):016x}", "cip": f"10.{n % visitors // 250}.{n % visitors % 250}.7",
+        visit = {"idsite": 1, "_id": f"{own.getrandbits(64):016x}",
+                 "cip": f"10.{n % visitors // 250}.{n % visitors % 250}.7",
                  "ua": own.choice(list(AGENTS)), "country": own.choice(["de", "us", "na", "jp"]), "lang": "en",
                  **({"uid": f"user{n % visitors}"} if own.random() < 0.1 else {})}
         time, referrer = MIDNIGHT + n * 80000 // VISITS, rng.choice(REFERRERS)

@@ -53,7 +53,8 @@ def test_the_query_moves_visits_and_repeats_their_ids():
                    " ORDER BY (site_id, toDate(timestamp), name, user_id, timestamp)")
 
         def export(added):
-            server.sql("INSERT INTO plausible_events_db.events_v2 FORMAT JSONEachRow " + "\n".join(map(json.dumps, added)))
+            server.sql("INSERT INTO plausible_events_db.events_v2 FORMAT JSONEachRow " +
+                       "\n".join(map(json.dumps, added)))
             return server.sql(QUERY)
 
         text = export(rows)

@@ -91,7 +91,8 @@ def test_only_the_imports_events_go_and_the_corrected_file_replaces_them(shared)
         site.capture("live", distinct_id="u1", timestamp=AT)
     assert report(site) == {"order": 5, "wrong": 25, "live": 2}
     wrong, earlier = imports(site)
-    assert (wrong["state"], wrong["events"], wrong["name"], earlier["state"]) == ("unfinished", 25, "a.json", "complete")
+    assert (wrong["state"], wrong["events"], wrong["name"]) == ("unfinished", 25, "a.json")
+    assert earlier["state"] == "complete"
     deleted, corrected = str(uuid.UUID(int=1)), str(uuid.UUID(int=2))
     site.delete(deleted)
     site.correct(corrected, {"event": "corrected", "distinct_id": "u1", "timestamp": AT})
