@@ -333,6 +333,10 @@ test('a payload is shown, searched and downloaded as it is stored', async () => 
   await click('Search as compact JSON');
   await shows(rows.locator('.preview'), [payload]);
 
+  await open('history?source=crm&stream=users&kind=k&record_key=1001&from=2020-01-01&to=2099-12-31');
+  await shows(rows.locator('.preview'), ['7']);
+  assert.match(await fileName('Download history NDJSON'), /^history - 2020-01-01 to 2099-12-31, source crm/);
+
   await open('history?record_key=1002+');
   await page.getByLabel('Kind').fill('k');
   await click('Filter');
