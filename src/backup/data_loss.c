@@ -1,6 +1,7 @@
 /* data_loss: the evidence is the order of a first start. The journal is durable before index/ and
  * the database file are created, the file before receipts/, and its schema before the engine runs
- * or a receipt or the queue mark is written. A crash during the first start is therefore not taken for a loss. */
+ * or a receipt or the queue mark is written. A crash during the first start is therefore not taken
+ * for a loss. */
 #include "backup/data_loss.h"
 
 #include <errno.h>

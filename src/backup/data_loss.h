@@ -9,7 +9,7 @@
 
 /* ERR_CORRUPT if tallyman.sqlite is missing or empty although the directory had one. */
 int data_loss_check_database(const char *data, struct err *e) MUST_CHECK;
-/* ERR_CORRUPT if tallyman.sqlite is older than the queue mark. A file that cannot be read passes. */
+/* ERR_CORRUPT if tallyman.sqlite is older than the queue mark. An unreadable file passes. */
 int data_loss_check_mark(const char *data, struct err *e) MUST_CHECK;
 /* For a starting server: ERR_CORRUPT if the database or the journal is missing. An empty database
  * is only logged, because that is how an operator accepts the loss. */

@@ -1,5 +1,5 @@
-/* database_scrub: lets a job wait for a scrub of tallyman.sqlite (store/scrub/scrub.h). An erasure's
- * physical pass and a project's deletion both end with one. */
+/* database_scrub: lets a job wait for a scrub of tallyman.sqlite (store/scrub/scrub.h). An
+ * erasure's physical pass and a project's deletion both end with one. */
 #ifndef JOBS_DATABASE_SCRUB_H
 #define JOBS_DATABASE_SCRUB_H
 

@@ -1,3 +1,4 @@
+/* Walks the trees and the free list of a copy. page_layout.h finds each page's unused bytes. */
 #include "store/restore/page_scrub.h"
 
 #include <errno.h>

@@ -1,3 +1,4 @@
+/* A page may be damaged, so each offset is checked before it is followed. */
 #include "store/scrub/page_layout.h"
 
 #include <string.h>

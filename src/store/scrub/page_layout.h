@@ -79,7 +79,7 @@ struct page_gap {
 
 /* Steps through the unused ranges that are not all zeros: the one behind the cell pointers, and the
  * free blocks without their headers. Start with a zeroed *gap. Fragments, of up to three bytes, are
- * left out. The ranges lie within the page, but are known to be unused only if the page is sound. */
+ * left out. The ranges lie within the page, but are surely unused only if the page is sound. */
 bool tree_page_next_remnant(const struct tree_page *t, struct page_gap *gap);
 
 /* Zeroes those ranges if the page is sound. `page` is t->bytes. */

@@ -128,7 +128,7 @@ static bool zero_gaps(struct sweep *w, uint32_t number)
     return true;
 }
 
-/* The payload in the chain that begins at `first`. 0 unless exactly one cell of `owner` names it. */
+/* The payload of the chain from `first`. 0 unless exactly one cell of `owner` names it. */
 static uint32_t chain_bytes(struct sweep *w, uint32_t owner, uint32_t first)
 {
     uint32_t bytes = 0, found = 0;

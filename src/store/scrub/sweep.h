@@ -1,5 +1,5 @@
-/* sweep: zeroes unused bytes in the file tallyman.sqlite itself, where no checkpoint can: behind the
- * end of each row in its last overflow page, and if asked, in the gaps of all b-tree pages.
+/* sweep: zeroes unused bytes in the file tallyman.sqlite itself, where no checkpoint can: behind
+ * the end of each row in its last overflow page, and if asked, in the gaps of all b-tree pages.
  *
  * It works in slices. Each holds a read transaction that began with an empty WAL, so the file is a
  * whole database, and no checkpoint can change it. Commits go on. A page is changed only if the

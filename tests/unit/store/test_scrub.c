@@ -1,5 +1,5 @@
-/* The scrub changes no row and leaves no deleted text. A twin that SQLite alone writes gets the same
- * seeded statements, and is the oracle for both. ROUNDS=N runs more seeds. */
+/* The scrub changes no row and leaves no deleted text. A twin that SQLite alone writes gets the
+ * same seeded statements, and is the oracle for both. ROUNDS=N runs more seeds. */
 /* test-marks: integration essential */
 #include <ctype.h>
 
