@@ -5,18 +5,22 @@ A new guard or heuristic adds its nearest honest uses here.
 """
 import dataclasses
 import datetime
+import email.utils
 import json
 import os
 import random
+import re
 import subprocess
 import time
+import types
 import uuid
 
 import file_systems
 import pytest
 from conftest import ROOT, tallyman
-from waiting import HANG_SECONDS
-from wrong_clock import clock_environment
+from real_nginx import Nginx
+from waiting import HANG_SECONDS, wait_for
+from wrong_clock import MovingClock
 
 mounts = file_systems.mounts
 
@@ -24,6 +28,7 @@ pytestmark = [pytest.mark.privileged, pytest.mark.essential, pytest.mark.default
 
 MIB, DAY = 1 << 20, 86400
 DAYS, LAST_WEEK, REBOOT_DAY, RETENTION_DAYS = 30, 23, 11, 21
+MIDNIGHT_DAY, FIRST_SCHEDULED_DAY, READERS_A_DAY = 12, 15, 3
 DATA_DISK_MIB, BACKUP_DISK_MIB = 1024, 160
 FILE_MIB, FILES_A_DAY = 5, 4
 # On these days, the site sends more than a project may in the space that is kept for light use.
@@ -31,6 +36,7 @@ CAMPAIGN_DAYS, CAMPAIGN_VISITORS, CAMPAIGN_VIEWS = (24, 27), 500, 10
 # No part of it is a secret, although its parameters' names resemble those that are masked.
 CAMPAIGN_URL = "https://shop.example:8443/sale/@spring?passengers=1200&hotpot=large&code=SPRINGSALE2026ALL"
 PROPERTIES = {f"$property_{n}": f"value {n} of a browser's event, as posthog-js has many" for n in range(34)}
+NGINX_LOCATION = re.search(r"(?ms)^    location / \{.*?^    }\n", (ROOT / "examples/nginx.conf").read_text())[0]
 
 
 @dataclasses.dataclass
@@ -42,17 +48,22 @@ class Visitor:
 
 
 class Month:
-    def __init__(self, server, workdir, mounts, disks):
-        self.server, self.workdir, self.mounts, self.disks = server, workdir, mounts, disks
+    def __init__(self, server, workdir, mounts, disks, proxy):
+        self.server, self.workdir, self.mounts, self.disks, self.proxy = server, workdir, mounts, disks, proxy
         self.backups = workdir / "backup-disk/tallyman"
         self.random = random.Random(1)
-        # The days begin at 09:00 UTC, so that none crosses midnight.
-        self.first_shift = DAY + 9 * 3600 - int(time.time()) % DAY
+        self.clock, self.seconds_ahead = MovingClock(workdir), 0
+        self.environment = os.environ | self.clock.env | {"XDG_STATE_HOME": str(workdir / "state")}
+        self.server.env |= self.clock.env
         self.day, self.visitors, self.files, self.refused_uploads, self.faults = 0, [], 0, 0, []
-        self.listed_codes = set()
+        self.listed_codes, self.papers = set(), []
+
+    def set_clock(self, hours):
+        self.clock.set(self.day + hours / 24)
+        self.seconds_ahead = self.clock.start + self.day * DAY + hours * 3600 - int(time.time())
 
     def now(self):
-        return datetime.datetime.fromtimestamp(time.time() + self.first_shift + self.day * DAY, datetime.UTC)
+        return datetime.datetime.fromtimestamp(time.time() + self.seconds_ahead, datetime.UTC)
 
     def date(self, day):
         return str(self.now().date() + datetime.timedelta(day - self.day))
@@ -86,9 +97,8 @@ class Month:
         if day == REBOOT_DAY:
             for point, image in self.disks.items():
                 self.mounts.renumber(point, image)
-        self.day, clock = day, clock_environment(self.workdir, self.first_shift + day * DAY)
-        self.environment = os.environ | clock | {"XDG_STATE_HOME": str(self.workdir / "state")}
-        self.server.env |= clock
+        self.day = day
+        self.set_clock(9)
         self.server.start()
 
     def set_up(self):
@@ -97,6 +107,10 @@ class Month:
         self.delivered.mkdir()
         self.run("project", "create", "scans", "--directory", self.delivered, "--no-require-checksum",
                  "--retention", "1h")
+        self.blog_token = self.json("project", "create", "blog")["capture_token"]
+        for folder in "filed", "papers":
+            (self.workdir / folder).mkdir()
+        self.run("project", "create", "papers", "--directory", self.workdir / "filed")
         self.run("wait")
         self.run("event-retention", "set", "shop", "--days", RETENTION_DAYS, "--yes")
         for name, owner, scopes in (("uploads", "scans", "artifacts:write"), ("orders", "shop", "events:write"),
@@ -129,6 +143,41 @@ class Month:
             self.expect("accepted uploads", outcome["files"], FILES_A_DAY)
         else:
             self.refused_uploads += outcome["files"] < most
+
+    def read_the_blog(self, views):
+        """All readers have the same browser, in UTC. Returns the cookie that each view left."""
+        source = f"http://{self.proxy.host}:{self.proxy.port}/static/site.js?key={self.blog_token}"
+        done = subprocess.run(["node", "month_blog.mjs"], cwd=ROOT / "build/clients", text=True, capture_output=True,
+                              env=self.environment | {"TZ": "UTC"}, timeout=HANG_SECONDS,
+                              input=json.dumps({"source": source, "views": views}))
+        assert done.returncode == 0, done.stderr
+        outcome = json.loads(done.stdout)
+        self.expect("the responses to the site script", set(outcome["statuses"]), {200})
+        return outcome["cookies"]
+
+    def serve_the_blog(self):
+        """Each reader comes from Google, and opens a second page. One consents with that page's load."""
+        pages = {"/": "https://www.google.com/", "/post": "https://blog.example/"}
+        self.read_the_blog([{"address": f"203.0.113.{reader + 1}", "consents": reader == 0 and path == "/post",
+                             "path": path, "referrer": referrer}
+                            for reader in range(READERS_A_DAY) for path, referrer in pages.items()])
+
+    def pass_midnight(self):
+        """Two readers stay past midnight. The one without the cookie then becomes a second visitor."""
+        readers = [{"address": f"198.51.100.{n + 1}", "consents": n == 0, "path": "/night"} for n in range(2)]
+        self.set_clock(23.8)
+        cookies = self.read_the_blog([{**reader, "referrer": "https://www.bing.com/"} for reader in readers])
+        self.set_clock(24 - 1 / 3600)
+        wait_for(lambda: email.utils.parsedate_to_datetime(self.server.get("/readyz").headers["date"]).hour == 0)
+        self.read_the_blog([{**reader, "referrer": "https://blog.example/", "cookie": cookie}
+                            for reader, cookie in zip(readers, cookies)])
+
+    def put_the_papers(self):
+        """The folder gains a file each day, and its index changes."""
+        for name in f"paper-{self.day}.txt", "index.txt":
+            self.papers.append(f"{name} of day {self.day}")
+            (self.workdir / "papers" / name).write_text(self.papers[-1])
+        self.run("put", "papers", self.workdir / "papers", *["--verified"] * (self.day % 7 == 0))
 
     def run_a_campaign(self):
         statuses = set()
@@ -172,25 +221,53 @@ class Month:
         return int(self.run("query", "shop", f"SELECT count() FROM {source}", "--format", "csv").split()[-1])
 
     def back_up(self):
-        self.run("backup", f"{self.backups}/" if self.day % 2 else self.backups)
+        if self.day < FIRST_SCHEDULED_DAY:
+            self.run("backup", f"{self.backups}/" if self.day % 2 else self.backups)
+        else:
+            self.back_up_on_a_schedule()
         if self.day % 7 == 6:
             self.run("backup", self.workdir / "weekly")
 
+    def back_up_on_a_schedule(self):
+        """The job starts with the machine each morning, finds its backup due, and makes it."""
+        def is_backed_up():
+            targets = self.server.get("/api/v1/status", unix=True).json["backup"]["targets"]
+            target, = (each for each in targets if each["target"] == str(self.backups))
+            return target["age_seconds"] < DAY / 2 or target["error"]
+
+        command = [self.server.binary, "backup", self.backups, "--every", "20h", "--data", self.server.data]
+        with subprocess.Popen(command, env=self.environment, stdin=subprocess.DEVNULL) as job:
+            try:
+                wait_for(lambda: job.poll() is not None or is_backed_up(), "the scheduled backup")
+                self.expect("the schedule's exit code", job.poll(), None)
+            finally:
+                job.terminate()
+
+    def is_short_of_room(self, problem):
+        """The small backup disk cannot keep its week. No other fault of a backup is excused."""
+        kept = len(list(self.backups.glob("tree-*")))
+        return (problem["code"] == "backup_impaired" and problem["subject"].endswith("-disk/tallyman") and kept < 7
+                and re.fullmatch(rf"the disk has room for only {kept} backups[^;]*", problem["detail"]))
+
     def check_the_status(self):
-        caused = {"backup_impaired"} if self.day > 0 else set()  # the disk holds fewer than seven
+        caused = set()
         if self.day >= LAST_WEEK - 7:
             caused |= {"disk_low"}
         if self.day >= LAST_WEEK:
             caused |= {"uploads_no_space"}
         listed = self.server.get("/api/v1/status", unix=True).json["problems"]
         self.listed_codes |= {each["code"] for each in listed}
-        self.expect("problems", [(each["code"], each["detail"]) for each in listed if each["code"] not in caused], [])
+        self.expect("problems", [(each["code"], each["detail"]) for each in listed
+                                 if each["code"] not in caused and not self.is_short_of_room(each)], [])
 
     def live(self, day):
         self.begin(day)
         if day == 0:
             self.set_up()
+        if day < LAST_WEEK:
+            self.put_the_papers()
         self.serve_the_site()
+        self.serve_the_blog()
         if day in CAMPAIGN_DAYS:
             self.run_a_campaign()
         self.import_orders()
@@ -200,6 +277,23 @@ class Month:
             self.erase_a_lead()
         self.back_up()
         self.check_the_status()
+        if day == MIDNIGHT_DAY:
+            self.pass_midnight()
+
+    def restore(self):
+        """The data disk is lost after the last backup, and a server starts from that backup."""
+        assert self.server.stop() == 0, self.server.log
+        self.server.data = self.workdir / "restored"
+        self.run("restore", self.backups)
+        self.server.start()
+        self.run("wait")
+
+    def check_the_blog(self):
+        traffic = self.json("analyze", "traffic", "blog", "--from", self.date(0), "--to", self.date(self.day))
+        readers = DAYS * READERS_A_DAY
+        self.expect("the blog's visitors, visits and views",
+                    [traffic["current"][name] for name in ("visitors", "sessions", "views")],
+                    [readers + 3, readers + 3, 2 * readers + 4])
 
     def check_the_reports(self):
         first = DAYS - 1 - RETENTION_DAYS
@@ -217,6 +311,8 @@ class Month:
                     len(CAMPAIGN_DAYS) * CAMPAIGN_VISITORS * CAMPAIGN_VIEWS)
         revenue = self.json("analyze", "trend", *period, "--event", "order", "--sum", "amount")
         self.expect("revenue", revenue["totals"][0]["sum"], sum(each.paid for each in kept))
+        self.check_the_blog()
+        self.expect("history events", len(self.run("replay", "--source", "shop").splitlines()), 5 * DAYS)
 
 
 def test_an_ordinary_month_is_refused_nothing(mounts, make_server, workdir):
@@ -230,14 +326,19 @@ def test_an_ordinary_month_is_refused_nothing(mounts, make_server, workdir):
                          env={"TALLYMAN_POSTHOG_JS_DIR": str(ROOT / "build/posthog-js")})
     for name in "TALLYMAN_GENERATION_BYTES", "TALLYMAN_QUERY_TIME_MS":
         del server.env[name]
-    month = Month(server, workdir, mounts, disks)
-    for day in range(DAYS):
-        month.live(day)
+    # nginx keeps its files beside `data`, and must not hold the data's disk, which is mounted again.
+    with Nginx(types.SimpleNamespace(data=workdir / "data", url=server.url), NGINX_LOCATION) as proxy:
+        month = Month(server, workdir, mounts, disks, proxy)
+        for day in range(DAYS):
+            month.live(day)
     month.check_the_reports()
     month.expect("days on which uploads went on until they were refused", month.refused_uploads, DAYS - LAST_WEEK)
     month.expect("delivered files", sum(path.stat().st_size == FILE_MIB * MIB for path in month.delivered.rglob("*")),
                  month.files)
-    month.expect("history events", len(month.run("replay", "--source", "shop").splitlines()), 5 * DAYS)
+    month.expect("filed papers", sorted(path.read_text() for path in workdir.glob("filed/*/*.txt")),
+                 sorted(month.papers))
     month.expect("the exit code of verify", tallyman("verify", "--backup", month.backups).returncode, 0)
     month.expect("whether the backup disk ran short", "backup_impaired" in month.listed_codes, True)
+    month.restore()
+    month.check_the_reports()
     assert not month.faults, "\n".join(month.faults)
