@@ -75,22 +75,39 @@ static int check_for_loss(struct backup *b, struct err *e)
     return r != 0 || b->options.replace ? r : backup_check_source(b, e);
 }
 
-/* If false, b->surplus_kept says why all must stay. */
-static bool may_remove(struct backup *b)
+static int check_for_lost_files(const struct backup *b, struct err *e)
+{
+    struct file_violations found = {};
+    int r = backup_prove_files(b->data, false, &found, e);
+
+    buf_free(&found.text);
+    return r == 0 && found.count > b->last.file_violations
+               ? err_set(e, ERR_REFUSED, "they may hold a file that the data directory has lost")
+               : r;
+}
+
+/* Pins the best backup, and gives its condition. If false, b->surplus_kept says why all must stay.
+ * A newly lost file is safe only in an intact backup, and an unlisted tree may be newer than it. */
+static bool may_remove(struct backup *b, const struct backup_set *set, enum condition *best)
 {
     struct err why = {};
+    int r = check_for_loss(b, &why);
 
-    if (check_for_loss(b, &why) != 0) {
-        b->surplus_kept = why;
-        return false;
+    *best = r == 0 ? pin_best(b->dir, set) : UNUSABLE;
+    if (r == 0 && !b->options.replace && (*best != INTACT || b->unlisted != 0)) {
+        r = check_for_lost_files(b, &why);
     }
-    return true;
+    if (r != 0) {
+        b->surplus_kept = why;
+    }
+    return r == 0;
 }
 
 int backup_remove_surplus(struct backup *b, struct err *e)
 {
     struct backup_about retained = b->last;
     struct backup_set set;
+    enum condition best;
     bool any = false;
 
     if (b->options.keep == 0 || b->options.keep >= b->last.keep) {
@@ -102,8 +119,7 @@ int backup_remove_surplus(struct backup *b, struct err *e)
         any |= set.members[i].expired;
     }
     /* Otherwise the run goes on, and its own checks decide. */
-    if (any && may_remove(b)) {
-        (void)pin_best(b->dir, &set);
+    if (any && may_remove(b, &set, &best)) {
         for (size_t i = set.count; r == 0 && i-- > 0;) {
             r = set.members[i].expired ? backup_remove_older(b->dir, set.members[i].number, e) : 0;
         }
@@ -161,6 +177,7 @@ uint64_t backup_make_room(struct backup *b)
 {
     struct backup_about retained = b->last;
     struct backup_set set;
+    enum condition best = UNUSABLE;
     struct err why = {};
     uint64_t missing_bytes = 0, count = backup_count(b->dir, b->last.number);
     uint64_t least_count = MAX(b->options.keep, 1); /* --keep 7 asks for at least seven */
@@ -172,11 +189,13 @@ uint64_t backup_make_room(struct backup *b)
     b->tree[0] = '\0'; /* it has been removed */
     retained.keep = BACKUP_KEEP;
     int r = backup_set_read(b->dir, &retained, &set, &why);
-    if (r == 0 && may_remove(b)) {
-        /* No command restores a tree without a list, so it goes before any other. */
-        if (pin_best(b->dir, &set) >= LACKS_FILES && b->unlisted != 0) {
-            count += backup_remove_older(b->dir, b->unlisted, &why) == 0;
-        }
+    if (r == 0 && may_remove(b, &set, &best)) {
+        r = backup_measure(b, &missing_bytes, &why);
+    }
+    /* No command restores a tree without a list, so it goes before any other. */
+    if (r == 0 && missing_bytes > 0 && best >= LACKS_FILES && b->unlisted != 0) {
+        count += backup_remove_older(b->dir, b->unlisted, &why) == 0;
+        b->measured_bytes = 0;
         r = backup_measure(b, &missing_bytes, &why);
     }
     if (r == 0 && missing_bytes > 0) { /* otherwise inodes or a quota are short */

@@ -108,12 +108,17 @@ static void put_steps(struct buf *out, const struct restore_result *t, const cha
 
 /* ---- what must be erased again ---- */
 
+/* A shell drops a NUL from an argument, so that command would erase another record. */
 static void put_erase_command(struct buf *out, struct slice record, const char *data)
 {
     static const char *const options[][2] = {
         {"source", " --source"}, {"stream", " --stream"}, {"record_key", " --record-key"}};
     struct buf value = {};
 
+    put_field(&value, record, "record_key");
+    if (value.len > 0 && memchr(value.ptr, '\0', value.len) != nullptr) {
+        buf_put_cstr(out, "# its key has a NUL, so erase its events by their IDs instead of: ");
+    }
     buf_put_cstr(out, "tallyman erase");
     for (size_t i = 0; i < sizeof options / sizeof *options; i++) {
         buf_clear(&value);

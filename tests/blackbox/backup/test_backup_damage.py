@@ -78,6 +78,41 @@ def test_a_lost_upload_does_not_end_the_backups_on_a_full_disk(mounts, make_serv
     assert numbers(place)[:complete] == list(range(1, complete + 1)) and numbers(place)[-1] == complete + 7
 
 
+@pytest.mark.privileged
+@pytest.mark.parametrize("way_out", ["give-up", "--replace"])
+@pytest.mark.parametrize("damaged", ["list", "every backup"])
+def test_making_room_spares_a_lost_uploads_only_copy(mounts, make_server, workdir, damaged, way_out):  # noqa: F811
+    disk = mounts.mount(workdir / "disk", mounts.image("disk", mib=16))
+    server, place = make_server(env=ENV), disk / "backups"
+    server.cli("sinks", "pause", check=0)
+    files, ids = Artifacts(server, workdir), []
+    for content, backups in (b"shared", 2), (b"content", 1):
+        file = files.new(content)
+        assert files.create(file, content).status == 201
+        ids.append(file.id)
+        for _ in range(backups):
+            server.cli("backup", place, check=0)
+    shared, lost = ids
+    if damaged == "list":
+        flip(place / "backup.json")
+    else:
+        server.cli("backup", place, check=0)
+        flip(place / "tree-000001/uploads" / shared)
+        (place / "tree-000004/uploads" / lost).unlink()
+    (server.data / "uploads" / lost).unlink()
+    fill(disk)
+    before = numbers(place)
+    for keep in [], ["--keep", "1"]:
+        message = server.cli("backup", place, *keep, check=1).stderr
+        assert lost in message and "--replace" in message and numbers(place) == before
+    assert (place / "tree-000003/uploads" / lost).read_bytes() == b"content"
+    if way_out == "give-up":
+        server.cli("park", "give-up", lost, check=0)
+        server.cli("backup", place, check=0)
+    else:
+        server.cli("backup", place, "--replace", check=4)
+
+
 @pytest.mark.parametrize("name", ["backup.json", "backup-000001.json", "tree-000002/tallyman.sqlite"])
 def test_a_bad_sector_blocks_no_backup(server, place, workdir, name):
     Client(server).capture()
@@ -283,6 +318,16 @@ def test_a_restore_lists_the_erased_records_that_a_resend_brings_back(server, ma
         subprocess.run(["bash", "-c", line.replace("tallyman", shlex.quote(BINARY), 1) + " --yes"], check=True,
                        timeout=HANG_SECONDS)
     assert {e["record_key"] for e in replay_all(restored) if e["source"] == "crm" and e["payload"]} == {"kept"}
+
+
+def test_a_key_with_a_nul_gets_no_command_that_erases_another_record(server, place, workdir):
+    server.cli("backup", place, check=0)
+    receipt = server.append(batch("feed", event(key="a\0b"))).json
+    server.cli("erase", receipt["first_event_id"], "--yes", check=0)
+    server.cli("backup", place, check=0)
+    report = json.loads(run("restore", place, "--number", 1, "--data", workdir / "restored", "--json").stdout)
+    record, = report["erased_records"]
+    assert record["record_key"] == "a\0b" and record["command"].startswith("# ")
 
 
 @pytest.mark.parametrize("stop_at", ["packages", "proofs"])
