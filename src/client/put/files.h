@@ -34,6 +34,7 @@ enum put_verdict : uint8_t {
     PUT_STORED,    /* it needs nothing more; the text is its receipt */
     PUT_DELETED,   /* on the server, on request */
     PUT_UNKNOWN,   /* the text says why the server cannot tell */
+    PUT_UNREAD,    /* the text says why it cannot be compared with its record */
     PUT_BUSY,      /* another command is sending it */
     PUT_UNTRIED,   /* the command was stopped, or could not ask the server */
     PUT_DONE,      /* its receipt is printed */
@@ -65,7 +66,7 @@ struct put_file {
 static inline bool put_file_is_unconfirmed(const struct put_file *file)
 {
     return file->verdict == PUT_PENDING || file->verdict == PUT_UNKNOWN ||
-           file->verdict == PUT_UNTRIED;
+           file->verdict == PUT_UNREAD || file->verdict == PUT_UNTRIED;
 }
 
 /* Zeroed at first. Only the main thread allocates. */

@@ -167,8 +167,10 @@ static bool judge(struct put_job *j, bool by_name, struct put_file *file, struct
     } else if (!j->verified || slice_eq(destination, SLICE("present"))) {
         file->verdict = PUT_STORED;
     } else if (slice_eq(destination, SLICE("pending"))) {
-        j->lost += file->verdict != PUT_PENDING && !file->was_sent &&
-                   json_member(answer, SLICE("message"), &(struct slice){});
+        const bool is_missing = json_member(answer, SLICE("message"), &(struct slice){});
+
+        j->lost += is_missing && file->verdict != PUT_PENDING && !file->was_sent;
+        file->is_fresh = file->is_fresh && !is_missing; /* its status is of the lost delivery */
         file->verdict = PUT_PENDING;
     } else if (destination.len == 0 && file->is_fresh) {
         file->verdict = PUT_PENDING; /* an earlier release, whose status is enough for this file */
@@ -240,10 +242,11 @@ void put_question_finish(struct put_job *j, struct put_question *q)
     }
     for (size_t i = 0; i < q->count; i++) {
         struct put_file *file = q->files[i];
+        /* A status is enough only if it cannot be that of an old delivery. */
+        bool has_status = file->verdict == PUT_PENDING && file->is_fresh &&
+                          os_clock_mono_ns() - file->judged_ns <= PUT_PRESENT_AGE_NS;
 
-        file->judged_ns = os_clock_mono_ns();
-        if (file->verdict != PUT_UNKNOWN && file->verdict != PUT_DELETED &&
-            !(file->verdict == PUT_PENDING && file->is_fresh)) {
+        if (file->verdict != PUT_UNKNOWN && file->verdict != PUT_DELETED && !has_status) {
             file->verdict = q->by_name ? PUT_SEND : PUT_UNTRIED;
         }
     }

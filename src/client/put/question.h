@@ -5,8 +5,11 @@
 #define CLIENT_PUT_QUESTION_H
 
 #include "client/put/job.h"
+#include "os/os.h"
 
 constexpr size_t PUT_QUESTION_MAX = 1000; /* the server's limit */
+/* For this long, a delivery or a lookup shows that the destination has the file. */
+constexpr uint64_t PUT_PRESENT_AGE_NS = 600 * NS_PER_S;
 
 /* Zeroed but for `by_name`. Every file has its checksum, and by ID its object ID. */
 struct put_question {

@@ -183,6 +183,8 @@ void put_report_verdict(struct put_job *j, struct put_file *file)
         put_report_receipt(j, file, slice_cstr(file->text), is_untouched(j, file));
     } else if (file->verdict == PUT_DELETED) {
         report_deleted(j, file);
+    } else if (file->verdict == PUT_UNREAD) {
+        put_report_failure(j, file, PUT_CODE_FILE, file->text);
     } else if (file->verdict == PUT_BUSY) {
         report_cause(j, file, PUT_CODE_SESSION, "another tallyman is working on it");
     } else if (file->verdict == PUT_UNKNOWN && file->text != j->last_why) {

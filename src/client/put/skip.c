@@ -10,7 +10,6 @@
 
 constexpr size_t QUESTIONS_AT_ONCE = 4;
 constexpr uint64_t PENDING_AGE_NS = NS_PER_S; /* one question then spares a request for each file */
-constexpr uint64_t PRESENT_AGE_NS = 600 * NS_PER_S;
 constexpr uint64_t READ_AHEAD_BYTES = 64 << 20;
 constexpr size_t NAMES_BYTES_MAX = 100'000; /* as JSON; the server takes 256 KiB */
 
@@ -69,23 +68,25 @@ static enum put_verdict compare_with_record(struct put_job *j, struct put_file *
     char path[TUS_PATH_MAX];
     struct os_file_stamp now;
     struct tus_content content;
+    struct err e = {};
 
     if (!j->verified && put_path_in(file->folder->path, file->name, path) &&
         os_file_stamp(path, &now) == 0 && os_file_stamps_match(now.text, recorded)) {
         return PUT_UNCHANGED;
     }
     file->stamp = nullptr;
-    if (!put_path_in(file->folder->path, file->name, path) || os_file_stamp(path, &now) != 0 ||
+    if (put_path_in(file->folder->path, file->name, path) && os_file_stamp(path, &now) == 0 &&
         now.size != file->size_bytes) {
         return changed;
     }
     if (interrupt_came()) {
         return PUT_UNTRIED;
     }
-    int r = put_file_open(file, &content, &(struct err){});
+    int r = put_file_open(file, &content, &e);
     tus_content_close(&content);
-    if (r != 0) {
-        return interrupt_came() ? PUT_UNTRIED : changed;
+    if (r != 0) { /* the record must stay, because it may be that of a deleted file */
+        file->text = put_files_keep(&j->files, slice_cstr(e.text));
+        return interrupt_came() ? PUT_UNTRIED : file->is_forced ? PUT_SEND : PUT_UNREAD;
     }
     bool same = strcmp(content.checksum, file->checksum) == 0;
     file->stamp = recorded;
@@ -204,7 +205,7 @@ bool put_skip_is_outdated(const struct put_file *file)
 
     return file->verdict == PUT_UNCHANGED ||
            (file->verdict == PUT_PENDING && age_ns > PENDING_AGE_NS) ||
-           (file->verdict == PUT_STORED && age_ns > PRESENT_AGE_NS);
+           (file->verdict == PUT_STORED && age_ns > PUT_PRESENT_AGE_NS);
 }
 
 void put_skip_ask_again(struct put_job *j, struct put_file *first)

@@ -1,4 +1,5 @@
 """Without records, `put` asks the server which files of a folder it has. It never undoes a deletion."""
+import os
 import shutil
 from types import SimpleNamespace
 
@@ -92,6 +93,18 @@ def test_a_deleted_file_is_named_and_stays_deleted(world, sender, has_records):
     assert "sub/z" not in sender.send("--verified", "--exclude=z")
     again = sender.send("--again", "--filename=sub/z", operand=sender.folder / "sub/z")
     assert sender.send("--verified") == {**ids, **again} != ids
+
+
+def test_a_deleted_file_stays_deleted_after_it_was_unreadable(world, sender):
+    ids = sender.send("--verified")
+    world.cli("artifact", "delete", ids["sub/z"], "--yes")
+    command = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+    plain = sender.command
+    sender.command = lambda *args: (command + plain(*args)[0], plain(*args)[1])
+    (sender.folder / "sub/z").chmod(0)
+    assert sender.send(code=1) == {**ids, "sub/z": "file"} and "Permission denied" in sender.message
+    (sender.folder / "sub/z").chmod(0o600)
+    assert sender.send() == {**ids, "sub/z": "deleted"} and sender.left() == []
 
 
 def test_a_deleted_file_that_another_sender_has_stored_again_is_skipped(world, sender):

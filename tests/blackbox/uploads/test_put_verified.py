@@ -1,17 +1,22 @@
 """`put --verified` prints a receipt only for a file that the project's current destination holds now."""
 import json
+import os
 import random
 import shutil
+import subprocess
 import time
 import urllib.parse
 from types import SimpleNamespace
 
 import pytest
 from fake_archive import Fault
+from fake_server import Reply
+from fake_tus import FakeTus, Instead
 from file_delivery import NAMES, running
 from folder_sender import FolderSender
+from put_sender import Sender, receipts
 from real_minio import S3Relay
-from waiting import wait_for
+from waiting import HANG_SECONDS, wait_for
 from warc_packages import warc_files
 
 pytestmark = pytest.mark.no_engine
@@ -95,6 +100,72 @@ def test_resume_finishes_what_a_killed_put_had_not_confirmed(world, workdir):
     world.cli("sinks", "resume")
     result = sender.run("resume")
     assert (result.returncode, len(result.stdout.splitlines()), contents(place)) == (0, 3, sorted(FILES.values()))
+
+
+JUMPING_CLOCK = b"""
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    int result = syscall(SYS_clock_gettime, clock, now);
+    now->tv_sec += clock == CLOCK_MONOTONIC && access(MARK, F_OK) == 0 ? 601 : 0;
+    return result;
+}"""
+PATIENT = "--timeout=3600", "--retry=3600"
+
+
+def ten_minutes_for(sender):
+    """Returns a function that lets them pass on the sender's monotonic clock."""
+    mark, library = sender.path / "later", sender.path / "jump.so"
+    subprocess.run(["cc", f'-DMARK="{mark}"', "-shared", "-fPIC", "-o", library, "-xc", "-"], input=JUMPING_CLOCK,
+                   check=True, timeout=HANG_SECONDS)
+    sender.env |= {"LD_PRELOAD": f"{library} {os.environ.get('LD_PRELOAD', '')}",
+                   "ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:verify_asan_link_order=0"}
+    return mark.touch
+
+
+@pytest.mark.parametrize("has_copies", [True, False])
+def test_an_old_confirmation_is_checked_again(world, workdir, has_copies):
+    sender, old = in_directory(world, workdir, *[] if has_copies else ["--retention=1s"], files={"z": b"last"})
+    ids = sender.send("--verified")
+    if not has_copies:
+        wait_purged(world, ids)
+    sender.write("a", b"first")
+    let_pass = ten_minutes_for(sender)
+    world.cli("sinks", "pause")
+    with sender.start("put", old.name, *sender.server_options, "--verified", *PATIENT, sender.folder) as process:
+        try:
+            assert b"; waiting" in process.stderr.readline()
+            world.cli("project", "set", old.name, "--directory", new := world.new_directory())
+            let_pass()
+            world.cli("sinks", "resume")
+            process.wait(HANG_SECONDS)
+        finally:
+            process.kill()
+    assert process.returncode == 0 and b"last" in contents(new)
+
+
+MISSING = {"destination": "pending", "message": "the file is missing there"}
+
+
+# What the server says about a new file whose status is verified; None is a refusal
+@pytest.mark.parametrize("answers, has_receipt", [
+    ([{"destination": "pending"}], True), ([MISSING, {"destination": "present"}], True),
+    ([MISSING, {"destination": "unknown"}], False), ([None], False)])
+def test_the_status_of_an_old_delivery_confirms_nothing(workdir, answers, has_receipt):
+    sender, answers = Sender(workdir), list(answers)
+    let_pass = ten_minutes_for(sender)
+    verified = Instead(200, b'{"delivery":{"state":"verified"}}')
+    with FakeTus(None, [("GET", verified)] * 3) as fake:
+        def confirm(question):
+            answer = answers.pop(0) if len(answers) > 1 else answers[0]
+            return Reply(404) if answer is None else Reply(200, {"files": [
+                {"state": "accepted", "receipt": fake.uploads[id].receipt, **answer} for id in question["object_ids"]]})
+
+        fake.confirm = confirm
+        fake.before_body = lambda request: request.method == "GET" and let_pass()
+        result = sender.put(fake, "--verified", "--json", *PATIENT, sender.file("a"), sender.file("b"))
+    assert ("receipt" in receipts(result)[1], result.returncode) == (has_receipt, 0 if has_receipt else 1)
 
 
 def test_another_file_under_the_name_is_not_taken_for_it(world, workdir):
