@@ -8,6 +8,7 @@
 #include "events/clickhouse/reconcile_request.h"
 #include "events/parts/guard_internal.h"
 #include "events/schema/persons_schema.h"
+#include "events/table/duplicates.h"
 #include "events/table/removal.h"
 #include "events/table/sessions/session_table.h"
 #include "os/os.h"
@@ -19,7 +20,6 @@
 #define ERASED    RECOVERY_DATABASE ".erased"
 #define PROJECTS  RECOVERY_DATABASE ".projects"
 #define COLUMNS   EVENTS_VIEW_COLUMNS ", is_deleted, raw, original"
-#define REVISED   "uuid IN (SELECT uuid FROM " TABLE_NAME " WHERE revision > 0)"
 
 #define PAGE_ROWS "2000"
 /* A part is read in granules of up to this many rows, and a failed read is slow. */
@@ -384,8 +384,8 @@ static int write_rows(struct repair *t, struct buf *salvaged, struct err *e)
         insert_tombstones(t);
     }
     /* In time order, no merge replaces a row with a revision under another receipt time. */
-    while (r == 0 && scans_by_time(g->target) &&
-           duplicates_remove(s, SQL_VALUES({"candidates", .sql = REVISED}))) {
+    if (r == 0 && scans_by_time(g->target)) {
+        duplicates_remove_revised(s, t->db);
     }
     script_run(s, "DROP DATABASE " RECOVERY_DATABASE " SYNC");
     return r != 0 ? r : result_of(s, e);

@@ -1,12 +1,17 @@
 /* A table in time order keeps one row for each UUID and receipt time. A UUID gets a second receipt
  * time if it is accepted again after a restore, so the copy that loses is deleted here. */
+#include "events/table/duplicates.h"
+
 #include "events/table/query_table_internal.h"
 #include "events/table/removal.h"
 #include "events/table/sessions/session_table.h"
 #include "os/os.h"
 #include "store/queue/delivered.h"
 #include "store/restore/restored.h"
+#include "store/sql_parts.h"
 #include "json/field.h"
+
+SQL_FILE(duplicates_sql, "src/events/table/duplicates.sql");
 
 #define AUDIT_REST 50u /* times as long as an audit took */
 
@@ -41,7 +46,30 @@ static void delete_on_shard(struct script *s, struct slice rows)
     }
 }
 
-bool duplicates_delete(struct script *s)
+static int replace_rows(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct buf *rows = ctx;
+
+    buf_clear(rows);
+    buf_put_slice(rows, db_column(row, 0));
+    return rows->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 1;
+}
+
+/* A row of an undone import that has returned will be deleted again, so no copy may give way to it.
+ * If the search has kept such rows, they go instead, and the caller's next search finds the rest. */
+static void choose_undone_rows(struct script *s, struct sqlite3 *db, struct buf *rows)
+{
+    struct err e = {};
+
+    if (sql_parts_each(db, &(struct sql_scope){duplicates_sql, nullptr, nullptr},
+                       "{{kept rows of undone imports}}",
+                       SQL_ARGS(NAMED_TEXT(":found", buf_slice(rows))), replace_rows, rows,
+                       &e) != 0) {
+        script_fail(s, e.text);
+    }
+}
+
+static bool search_and_delete(struct script *s, struct sqlite3 *db)
 {
     struct buf rows = {0};
     unsigned use = s->use;
@@ -50,6 +78,7 @@ bool duplicates_delete(struct script *s)
 
     script_take_output(s, &rows);
     if (found) {
+        choose_undone_rows(s, db, &rows);
         duplicates_deletions++;
         s->use = s->job != NULL ? USE_DELETE : use;
         if (spans_shards(s->target)) {
@@ -67,6 +96,18 @@ bool duplicates_delete(struct script *s)
     }
     buf_free(&rows);
     return found;
+}
+
+bool duplicates_delete(struct script *s)
+{
+    return search_and_delete(s, s->job->db);
+}
+
+void duplicates_remove_revised(struct script *s, struct sqlite3 *db)
+{
+    do {
+        query_table_put(s, "{{losing rows}}", SQL_VALUES({"candidates", .sql = "{{revised}}"}));
+    } while (search_and_delete(s, db));
 }
 
 bool duplicates_remove(struct script *s, const struct sql_value *values)

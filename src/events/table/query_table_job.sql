@@ -87,14 +87,17 @@ WHERE {{local}} AND inserted_at > toUnixTimestamp64Milli(now64(3)) AND revision 
 
 -- Of a UUID's copies, the one with the highest revision, event ID and receipt time is kept. The list names
 -- rows and not copies, so no deletion can remove the highest row, whatever is inserted meanwhile.
+-- `kept_id` is 0 for a tombstone.
 -- name: losing rows
 SELECT concat('(hex(project), uuid, toUnixTimestamp64Milli(received_at), revision) IN (',
   arrayStringConcat(groupArray(row), ','), ')') AS condition, count() AS rows,
-  groupArray(map('project', project, 'day', toString(toUInt16(toDate(time))), 'id', toString(id))) AS counted
+  groupArray(map('project', project, 'day', toString(toUInt16(toDate(time))), 'id', toString(id),
+    'kept_id', toString(kept_id), 'kept_ms', toString(toUnixTimestamp64Milli(kept)))) AS counted
 FROM (
-  SELECT project, time, id, toString((hex(project), uuid, toUnixTimestamp64Milli(time), version)) AS row
+  SELECT project, time, id, kept, kept_id, toString((hex(project), uuid, toUnixTimestamp64Milli(time), version)) AS row
   FROM (
     SELECT project, uuid, argMax(received_at, (revision, event_id, received_at)) AS kept,
+      argMax(if(is_deleted = 0, event_id, 0), (revision, event_id, received_at)) AS kept_id,
       groupArrayIf(received_at, is_deleted = 0) AS times, groupArrayIf(revision, is_deleted = 0) AS versions,
       groupArrayIf(event_id, is_deleted = 0) AS ids
     FROM tallyman.events_v2
@@ -107,6 +110,9 @@ FROM (
   LIMIT 1000)
 HAVING count() > 0
 {{reading}}, optimize_aggregation_in_order = 1
+
+-- name: revised
+uuid IN (SELECT uuid FROM tallyman.events_v2 WHERE revision > 0)
 
 -- The audit leaves the cold tier's bucket alone.
 -- name: new

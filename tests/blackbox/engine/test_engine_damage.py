@@ -8,6 +8,7 @@ import pytest
 from backup_kit import Remote
 from capture_world import Far
 from conftest import tallyman
+from import_kit import line, run
 from live_files import live_paths
 from mutation_client import TABLE, Client, edit_database
 from person_client import Persons, event
@@ -360,6 +361,30 @@ def test_a_recovered_row_does_not_undo_a_revision_under_another_receipt_time(sit
              "SELECT project, uuid, 1, 'bob', '2025-02-01' FROM default.later")
     site.recover()
     assert site.users() == {"ann": 9, "bob": 1}
+
+
+@pytest.mark.costly
+def test_a_recovered_row_of_an_undone_import_does_not_displace_the_new_import(site):
+    def load(user):
+        run(site.server, site, "-", "--yes", input=line(distinct_id=user, uuid=one))
+        site.wait()
+
+    one = "00000000-0000-4000-8000-000000000001"
+    site.sql("SYSTEM START MERGES")
+    site.visit("ann")
+    load("wrong")
+    site.correct(one, {"event": "e", "distinct_id": "corrected"})
+    site.wait()
+    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
+    site.backup()
+    site.run("import", "undo", site.name, 1, "--yes")
+    site.sql("SYSTEM STOP MERGES")
+    load("right")
+    part = site.sql(f"SELECT any(_part) FROM {TABLE} WHERE distinct_id = 'ann'")
+    site.run("engine", "check")
+    shutil.rmtree(site.table() / part)
+    site.recover()
+    site.expect(ann=10, right=1)
 
 
 @pytest.mark.parametrize("query_table", ["off", "on"])

@@ -231,6 +231,51 @@ def test_rows_that_return_are_deleted_again_and_hide_no_loss(make_server, clickh
     assert amounts(site) == {"live": 1, "order1": 10}
 
 
+def load_correct_and_undo(site, save):
+    """Calls `save` while ClickHouse has the wrong rows, of which one is corrected. Then replaces them."""
+    load(site, orders(range(3), 100))
+    site.server.settle()
+    site.correct(column(site.server, f"SELECT uuid FROM {TABLE}")[0], {"event": "old", "distinct_id": "u", "timestamp": AT})
+    site.server.settle()
+    save()
+    undo(site)
+    load(site, orders(range(3)))
+    assert amounts(site) == {"order1": 3}
+
+
+def test_a_corrected_row_that_returns_does_not_displace_the_new_import():
+    with serving("external", "--query-table", "on") as server:
+        site = Site(server)
+        load_correct_and_undo(site, lambda: server.sql(
+            f"CREATE TABLE tallyman.before ENGINE = Memory AS SELECT * FROM {TABLE}"))
+        server.sql(f"INSERT INTO {TABLE} SELECT * FROM tallyman.before")
+        site.capture("live", properties={"amount": 1})  # wakes the search for second copies
+        wait_for(lambda: column(server, f"SELECT uniqExact(uuid, received_at) FROM {TABLE}") == ["4"])
+        assert amounts(site) == {"order1": 3, "live1": 1}
+        check_clean(site)
+
+
+def test_an_undo_spares_the_rows_whose_ids_an_older_database_gives_again(make_server, clickhouse, workdir):
+    site = Site(make_server("--clickhouse-url", clickhouse.url, "--query-table", "off"))
+    server, older = site.server, workdir / "older.sqlite"
+    server.clickhouse = clickhouse
+    site.deliver([event("ann", "live")])
+    with contextlib.closing(sqlite3.connect(server.data / "tallyman.sqlite")) as db:
+        db.execute("VACUUM INTO ?", [str(older)])
+    load(site, orders(range(3), name="kept"))
+    server.settle()
+    assert server.stop() == 0
+    for name in "queue-mark", "tallyman.sqlite-wal", "tallyman.sqlite-shm":
+        (server.data / name).unlink(missing_ok=True)
+    older.replace(server.data / "tallyman.sqlite")
+    server.start()
+    load(site, orders(range(3, 6), name="wrong"))
+    assert amounts(site) == {"live": 1, "kept1": 3, "wrong1": 3}
+    assert column(server, f"SELECT uniqExact(event_id) FROM {TABLE}") == ["4"]
+    undo(site)
+    assert amounts(site) == {"live": 1, "kept1": 3}
+
+
 def test_an_undo_that_fails_shows_in_the_status_and_is_retried(make_server, clickhouse):
     with Relay(clickhouse) as relay:
         relay.rewrite = lambda parameters, body: body + b" nonsense" * (
