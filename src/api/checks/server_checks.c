@@ -270,7 +270,7 @@ static void check_capture(const struct manage *m)
     char cause[80] = "had a missing, unknown or revoked key";
 
     if (code != 0 && code != ERR_UNAUTHORIZED) {
-        (void)snprintf(cause, sizeof cause, "got the error %s", err_name(code));
+        (void)snprintf(cause, sizeof cause, "got the code %s", err_name(code));
     }
     REPORT(recent.queue_full > 0, queue_full, "", "requests in the last 5 minutes: %llu",
            (unsigned long long)recent.queue_full);

@@ -86,6 +86,8 @@ def test_power_cuts_during_waves_lose_nothing(mounts, workdir, control, kind):  
             fcntl.ioctl(descriptor, FS_IOC_SHUTDOWN, struct.pack("I", WITHOUT_LOG_FLUSH))
             os.close(descriptor)
             mounts.unmount(point)
+            # Another test's mount namespace can hold the old file system for a moment, and `mount` would reuse it.
+            wait_for(lambda: not subprocess.check_output(["losetup", "--associated", image]), "a free image")
             mounts.mount(point, image)
 
     site.accept = accept_durably

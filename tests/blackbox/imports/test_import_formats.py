@@ -127,7 +127,7 @@ def test_any_other_file_is_named_once(shared, workdir):
     for n, content in enumerate(files.values()):
         (workdir / "other" / str(n)).write_bytes(content)
     totals, messages = run(shared.server, shared.project(), workdir / "other", check=1)
-    assert totals == (0, 0, 0) and len(about_files(messages)) == len(files) + 1
+    assert totals == (0, 0, 0) and len(messages.splitlines()) == len(files) + 1  # no row needs a check
     assert messages.endswith("the import is incomplete\n")  # a retry would not help
-    for hint, message in zip(files, about_files(messages)):
+    for hint, message in zip(files, messages.splitlines()):
         assert hint in message
