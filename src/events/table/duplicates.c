@@ -56,7 +56,7 @@ static int replace_rows(void *ctx, struct sqlite3_stmt *row, struct err *e)
 }
 
 /* A row of an undone import that has returned will be deleted again, so no copy may give way to it.
- * If the search has kept such rows, they go instead, and the caller's next search finds the rest. */
+ * If the search has kept such rows, they go instead. The caller's next search finds the rest. */
 static void choose_undone_rows(struct script *s, struct sqlite3 *db, struct buf *rows)
 {
     struct err e = {};
