@@ -235,7 +235,8 @@ def load_correct_and_undo(site, save):
     """Calls `save` while ClickHouse has the wrong rows, of which one is corrected. Then replaces them."""
     load(site, orders(range(3), 100))
     site.server.settle()
-    site.correct(column(site.server, f"SELECT uuid FROM {TABLE}")[0], {"event": "old", "distinct_id": "u", "timestamp": AT})
+    site.correct(column(site.server, f"SELECT uuid FROM {TABLE}")[0],
+                 {"event": "old", "distinct_id": "u", "timestamp": AT})
     site.server.settle()
     save()
     undo(site)
