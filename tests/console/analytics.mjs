@@ -432,7 +432,7 @@ export function analyticsTests() {
       ['traffic totals', /"Bounce rate \(%\)","Session length \(s\)","Events"\n"Current","2025-03-24","2025-03-30",,5,/]]) {
       assert.match(await downloaded(`Download ${label} CSV`), lines);
     }
-    assert.match(await downloaded('Download funnel CSV'), /\n2,"signup",1,25,3,0,60,0\n$/);
+    assert.match(await downloaded('Download funnel CSV'), /\n2,"signup",1,25,3,0,60,0,0\n$/);
     await click('Delete Recent');
     await click('Delete report');
     await shows(page.locator('article h2 a'), [MARKUP, 'Returns', 'Seats', 'Site']);
