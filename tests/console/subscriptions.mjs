@@ -146,10 +146,10 @@ export function subscriptionTests() {
       properties: { $cookieless_mode: 'device', $ip: `203.0.${n >> 8}.${n & 255}`, $host: 'shop.example', $pathname: '/',
         $raw_user_agent: 'Browser', $cookieless_extra: `${days}`, variant: n < 300 ? 'control' : 'test' } }));
     const batch = Array.from({ length: 600 }, (_, n) => (n < 300 ? [3, 4, 5] : [3]).flatMap((days) => visit(n, days))).flat();
-    await post('/batch', { api_key: await server.project('daily'), batch });
+    await post('/batch', { api_key: await server.project('daily-ids'), batch });
     await server.cli('wait');
     for (const report of ['trends?count=persons&days=7', 'traffic?days=7', 'funnels?step=$pageview&step=signup&breakdown=variant']) {
-      await open(`projects/daily/${report}`);
+      await open(`projects/daily-ids/${report}`);
       await page.locator('.loading').first().waitFor({ state: 'detached' });
       await see('Visitors without a stored ID count once a day. Someone who comes on three days counts three times.');
       await audit(`daily-${report.split('?')[0]}`);
