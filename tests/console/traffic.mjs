@@ -479,7 +479,10 @@ test('Projects shows a new site’s first visit, and a backlog only while there 
 test('a week that the period cuts is marked in charts, tables and files', async () => {
   const CUT = 'from=2025-03-11&to=2025-03-25&interval=week';
   const NOTE = 'Cut by the period: Week of Mar 10 (partial: 6 days) and Week of Mar 24 (partial: 2 days).';
-  const partialDays = async (name) => (await downloaded(`Download ${name} CSV`)).trim().split('\n').map((line) => line.split(',').at(-1));
+  const partialDays = async (name) => {
+    const lines = (await downloaded(`Download ${name} CSV`)).trim().split('\n').map((line) => line.split(','));
+    return lines.map((cells) => cells.at(lines[0].indexOf('"Partial days"') - lines[0].length));
+  };
   for (const [tab, file, days] of [['trends', 'trend chart', ['6', '', '2']], ['traffic', 'traffic chart', ['6', '', '2', '', '', '1']],
     ['funnels', 'funnel by week', ['6', '', '2']]]) {
     await arrive(`projects/news/${tab}?${CUT}${tab === 'funnels' ? '&breakdown=$week' : ''}`);
