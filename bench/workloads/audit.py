@@ -3,7 +3,7 @@
 
     python3 -m bench.workloads.audit BUILD
 
-Settings: EVENTS=1000000 ROUNDS=3 STEPS='cpu memory'. docs/performance.md has the figures and the method.
+Settings: EVENTS=1000000 ROUNDS=3 STEPS='cpu memory'. docs/performance/history.md has the figures.
 """
 
 import contextlib
