@@ -1,13 +1,24 @@
 # Builds the Debian packages and installs them in a clean image. See docs/operations/containers.md.
+
+# A small stage, so that a processor which the engine cannot use is named before any long step.
+FROM debian:13-slim AS processor
+ARG ENGINE=
+WORKDIR /src
+COPY scripts/lib.sh scripts/
+COPY packaging/check-processor packaging/
+RUN packaging/check-processor
+
 FROM node:26 AS node
 
 # This image is based on Debian 13, like the final one.
 FROM gcc:16 AS build
 COPY --from=node /usr/local/bin /usr/local/bin
 COPY --from=node /usr/local/lib /usr/local/lib
-ARG ENGINE=1
+ARG ENGINE=
 WORKDIR /src
-COPY scripts/setup scripts/packages scripts/lib.sh scripts/
+# BuildKit runs a stage only if another one uses it.
+COPY --from=processor /src/scripts/lib.sh scripts/
+COPY scripts/setup scripts/packages scripts/
 RUN scripts/setup deb
 COPY . .
 RUN make deb

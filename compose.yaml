@@ -2,7 +2,10 @@
 # Put your own settings into .env and compose.override.yaml, so that this file can be updated.
 services:
   tallyman:
-    build: .
+    build: &build
+      context: .
+      args:
+        ENGINE: ${ENGINE:-}
     init: true
     restart: unless-stopped
     stop_grace_period: 60s
@@ -17,7 +20,7 @@ services:
 
   # It waits for the running server, and a restart makes no extra backup.
   backup:
-    build: .
+    build: *build
     init: true
     restart: unless-stopped
     command: backup ${BACKUP_TO:-/var/backups/tallyman} --data /var/lib/tallyman --every ${BACKUP_EVERY:-1d}

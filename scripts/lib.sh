@@ -11,6 +11,7 @@
 #   show_progress CMD...   on a terminal, keeps showing what CMD prints, and the seconds so far, on
 #                          one line; nothing while CMD prints nothing
 #   end_progress           removes that line; call it before other output, and in a trap
+#   check_processor        fails if the embedded engine cannot run here, and says why and what helps
 
 me=scripts/${0##*/}
 
@@ -28,6 +29,28 @@ die()
 cpus()
 {
     nproc 2>/dev/null || echo 2
+}
+
+# Whether there is an engine to download for this platform.
+engine_is_packaged()
+{
+    [ "$(uname -sm)" = 'Linux x86_64' ] && getconf GNU_LIBC_VERSION >/dev/null 2>&1
+}
+
+# Tests name another file in CPUINFO. A file without flags, as under an emulator, proves nothing.
+check_processor()
+{
+    if ! engine_is_packaged; then
+        say "The embedded engine needs x86-64 and glibc, but this machine is $(uname -sm)."
+    elif grep -s '^flags' "${CPUINFO:-/proc/cpuinfo}" | grep -qvw avx2; then
+        say "The embedded engine needs a processor with AVX2, which this one lacks."
+        say "In a virtual machine, choose the CPU type \"host\", or ask your provider for it."
+    else
+        return 0
+    fi
+    say "Without the engine, reports need your own ClickHouse (the setting clickhouse_url)."
+    say "The history and uploads work anyway. See \"The processor\" in docs/install.md."
+    return 1
 }
 
 group_pid=

@@ -13,6 +13,8 @@
     X(PROBLEMS, "tallyman_problems", "gauge", "Problems listed in the status.")                    \
     X(PROBLEMS_CRITICAL, "tallyman_problems_critical", "gauge",                                    \
       "Listed problems in which data is lost or at risk, or a store has failed.")                  \
+    X(PROBLEMS_ALERTING, "tallyman_problems_alerting", "gauge",                                    \
+      "Problems, except those that anyone can cause with a few requests. Alert on this one.")      \
     X(DISK_FREE, "tallyman_disk_free_bytes", "gauge", "Free space for the data directory.")        \
     X(DISK_SIZE, "tallyman_disk_size_bytes", "gauge", "Size of the data directory's file system.") \
     X(ENGINE_DOWN, "tallyman_engine_down", "gauge",                                                \

@@ -33,7 +33,7 @@ static const struct problem_kind left_out = {
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static TAILQ_HEAD(, entry) entries = TAILQ_HEAD_INITIALIZER(entries);
 static LIST_HEAD(bucket, entry) buckets[BUCKETS];
-static unsigned count, critical_count;
+static unsigned count, critical_count, alerting_count;
 static uint64_t sweeps;
 
 static struct bucket *bucket_of(const char *subject)
@@ -52,12 +52,29 @@ static struct entry *find(const struct problem_kind *kind, const char *subject)
     return x;
 }
 
+/* Anyone can raise these problems with a public token or none, so they must not wake the owner.
+ * A full queue, disk or size limit is not among them, since it refuses honest events too. */
+static bool is_alerting(const struct problem_kind *kind)
+{
+    static const char *const from_strangers[] = {
+        "anonymous_uploads_refused", "capture_refused",      "events_invalid",
+        "project_not_cookieless",    "project_rate_limited", "rejected_list_full"};
+
+    for (size_t i = 0; i < sizeof from_strangers / sizeof *from_strangers; i++) {
+        if (strcmp(kind->code, from_strangers[i]) == 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
 static void update_metrics(void)
 {
     unsigned listed = count > PROBLEMS_MAX ? PROBLEMS_MAX - 1 : count;
 
     metric_set(METRIC_PROBLEMS, listed + (listed < count));
     metric_set(METRIC_PROBLEMS_CRITICAL, critical_count < listed ? critical_count : listed);
+    metric_set(METRIC_PROBLEMS_ALERTING, alerting_count);
 }
 
 static void remove_entry(struct entry *x)
@@ -66,6 +83,7 @@ static void remove_entry(struct entry *x)
     LIST_REMOVE(x, link);
     count--;
     critical_count -= x->problem.kind->critical;
+    alerting_count -= is_alerting(x->problem.kind);
     free(x);
     update_metrics();
 }
@@ -88,6 +106,7 @@ void problem_raise_until(const struct problem_kind *kind, const char *subject, c
         LIST_INSERT_HEAD(bucket_of(subject), x, link);
         count++;
         critical_count += kind->critical;
+        alerting_count += is_alerting(kind);
         update_metrics();
     }
     if (x != NULL) {

@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "cluster/membership.h"
 #include "config/config_internal.h"
+#include "config/misspelt.h"
 #include "config/token.h"
 #include "events/clickhouse/database_name.h"
 #include "events/engine/cold.h"
@@ -487,6 +488,7 @@ bool config_begin(struct config *c, const char *verb, const char *about, int arg
     struct err e = {0};
     *c = (struct config){0};
     int r = take_switches(&b, &e);
+    r = r != 0 ? r : misspelt_check_environment(&e);
     if (r == 0) {
         r = config_load(c, b.flags, b.file, &e);
     }

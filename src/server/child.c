@@ -27,6 +27,7 @@
 #include "base/log.h"
 #include "base/problem.h"
 #include "os/os.h"
+#include "os/processor.h"
 
 #define END_STEP_MS   20
 #define KILL_AGAIN_MS 1000
@@ -134,6 +135,42 @@ static void describe_exit(struct child *c, int code)
                    cause[0] != '\0' ? ": " : "", cause);
 }
 
+static const char *usual_cause(int number)
+{
+    switch (number) {
+    case SIGILL:
+        return processor_lacks_avx2()
+                   ? "this processor lacks AVX2; in a virtual machine, choose the "
+                     "CPU type `host`, or else set `clickhouse_url`"
+                   : "the program needs a newer processor, or it crashed";
+    case SIGKILL:
+        return "probably the machine or the container has too little memory; `dmesg` shows that";
+    case SIGBUS:
+        return "probably a disk error, or its program or library was overwritten while it ran";
+    case SIGABRT:
+    case SIGFPE:
+    case SIGSEGV:
+    case SIGTRAP:
+        return "it crashed; the log may say why";
+    case SIGSYS:
+        return "a sandbox forbade one of its system calls";
+    case SIGXCPU:
+    case SIGXFSZ:
+        return "it reached a limit that ulimit or the service manager has set";
+    default:
+        return "another program ended it";
+    }
+}
+
+/* A child that we are stopping got its signal from us. */
+static void describe_signal(struct child *c, int number)
+{
+    bool unasked = c->state == CHILD_RUNNING;
+
+    (void)snprintf(c->last_exit, sizeof c->last_exit, "signal %d (%s)%s%s", number,
+                   strsignal(number), unasked ? ": " : "", unasked ? usual_cause(number) : "");
+}
+
 /* True when the child has ended (and is reaped). */
 static bool ended(struct child *c)
 {
@@ -147,7 +184,7 @@ static bool ended(struct child *c)
         ensure(r == -ECHILD);
         (void)snprintf(c->last_exit, sizeof c->last_exit, "exited with an unknown status");
     } else if (WIFSIGNALED(status)) {
-        (void)snprintf(c->last_exit, sizeof c->last_exit, "signal %d", WTERMSIG(status));
+        describe_signal(c, WTERMSIG(status));
     } else {
         describe_exit(c, WEXITSTATUS(status));
     }

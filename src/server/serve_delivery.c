@@ -19,6 +19,7 @@
 #include "events/table/query_table.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "os/processor.h"
 #include "server/serve_destination.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"
@@ -278,6 +279,23 @@ static void prepare_readers(struct delivery *d)
     d->readers.managed = strcmp(c->clickhouse_readers, "sql") == 0;
 }
 
+/* A library is tried on any processor, since it can be the operator's own build. */
+static void warn_of_engine(const struct delivery *d)
+{
+    const char *fault = library_processor_fault();
+
+    if (fault != nullptr && (!d->started || processor_lacks_avx2())) {
+        log_line(LOG_WARN, "serve",
+                 "%s. Without the engine, events stay queued until you set clickhouse_url; see "
+                 "\"The processor\" in docs/install.md",
+                 fault);
+    } else if (!d->started) {
+        log_line(LOG_WARN, "serve",
+                 "the engine's library is missing (libchdb.so; see docs/install.md): events stay "
+                 "queued");
+    }
+}
+
 int delivery_start(struct delivery *d, const struct config *c, struct spawner *spawner,
                    struct store *store, struct http_server *server, struct err *e)
 {
@@ -291,11 +309,7 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
     if (d->embedded) {
         guard_open(c->data, store);
         start_engine(d);
-        if (!d->started) {
-            log_line(LOG_WARN, "serve",
-                     "the engine's library is missing (libchdb.so; see docs/install.md): events "
-                     "stay queued");
-        }
+        warn_of_engine(d);
     } else if (c->clickhouse_url[0] == '\0') {
         log_line(LOG_INFO, "serve",
                  "the engine is off and there is no clickhouse_url: events stay "

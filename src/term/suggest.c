@@ -4,6 +4,8 @@
 
 #include <stdio.h>
 
+#include "base/ensure.h"
+
 #define SHORT_NAME      5 /* up to this length, two edits make another word */
 #define PREFIX_MIN      3
 #define PREFIX_DISTANCE 3 /* ranks a prefix after every typing mistake */
@@ -13,11 +15,11 @@ static size_t least(size_t a, size_t b)
     return a < b ? a : b;
 }
 
-/* Counts insertions, deletions, replacements and swaps of neighbours. */
-static size_t count_edits(struct slice a, struct slice b)
+size_t suggest_count_edits(struct slice a, struct slice b)
 {
     size_t d[SUGGEST_NAME_MAX + 1][SUGGEST_NAME_MAX + 1];
 
+    ensure(a.len <= SUGGEST_NAME_MAX && b.len <= SUGGEST_NAME_MAX);
     for (size_t i = 0; i <= a.len; i++) {
         for (size_t j = 0; j <= b.len; j++) {
             if (i == 0 || j == 0) {
@@ -49,7 +51,7 @@ void suggest_consider(struct suggestion *s, struct slice candidate)
     if (s->typed.len > SUGGEST_NAME_MAX || candidate.len > SUGGEST_NAME_MAX) {
         return;
     }
-    size_t distance = count_edits(s->typed, candidate);
+    size_t distance = suggest_count_edits(s->typed, candidate);
     if (distance > (s->typed.len <= SHORT_NAME ? 1u : 2u)) {
         if (!is_part(s->typed, candidate)) {
             return;

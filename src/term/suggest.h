@@ -15,5 +15,8 @@ struct suggestion {
 
 /* Keeps the candidate if it is close, and closer than the earlier ones. */
 void suggest_consider(struct suggestion *s, struct slice candidate);
+/* Counts insertions, deletions, replacements and swaps of neighbours. Neither name may be longer
+ * than SUGGEST_NAME_MAX. */
+size_t suggest_count_edits(struct slice a, struct slice b);
 
 #endif

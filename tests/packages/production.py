@@ -108,9 +108,9 @@ def problems():
 
 
 def scrape():
-    sh(blocks("Get alerts")[0] + "cp tallyman.key /usr/share/tallyman/alerts.yml /etc/prometheus")
+    sh(blocks("Use Prometheus")[0] + "cp tallyman.key /usr/share/tallyman/alerts.yml /etc/prometheus")
     pathlib.Path("/etc/prometheus/prometheus.yml").write_text(
-        "global: {scrape_interval: 1s}\n" + blocks("Get alerts", "yaml")[0])
+        "global: {scrape_interval: 1s}\n" + blocks("Use Prometheus", "yaml")[0])
     query = "curl -fsS 127.0.0.1:9090/api/v1/query -d query='{}' | jq -e '.data.result[0]'".format
     with running("env", f"SSL_CERT_FILE={AUTHORITY}/root.crt", "prometheus", "--storage.tsdb.path=/tmp/prometheus",
                  "--config.file=/etc/prometheus/prometheus.yml"):

@@ -8,6 +8,7 @@
 #include "auth/oauth.h"
 #include "base/metrics.h"
 #include "cluster/node.h"
+#include "events/engine/library.h"
 #include "events/ingest/answer.h"
 #include "history/journal/seal/seal.h"
 #include "history/proofs/head_key.h"
@@ -77,6 +78,11 @@ KIND(capture_refused, false, "Capture requests are being refused",
 KIND(events_invalid, false, "Invalid events are arriving",
      "`tallyman rejected --project ID` shows why. Fix the client that sends them.");
 
+static const struct problem_kind engine_unavailable = {
+    .code = "engine_missing",
+    .title = "The analytics engine cannot run on this processor",
+    .remedy = "Set `clickhouse_url` and restart, or see \"The processor\" in docs/install.md. "
+              "Events stay queued."};
 static const struct problem_kind engine_silent = {
     .code = "event_delivery_failing",
     .title = "The analytics engine does not respond",
@@ -196,7 +202,9 @@ static bool check_engine(const struct manage *m)
     bool down = check_child("engine", st.state, st.detail) || absent;
     struct job_status probe = job_status(JOB_PROBE);
     bool silent = strcmp(st.state, "running") == 0 && probe.error[0] != '\0';
-    REPORT(absent, engine_missing, "", "%s", st.detail);
+    const char *fault = library_processor_fault();
+    REPORT(absent && fault == nullptr, engine_missing, "", "%s", st.detail);
+    REPORT(absent && fault != nullptr, engine_unavailable, "", "%s", fault);
     REPORT(silent, engine_silent, "", "%s", probe.error);
     down = down || silent;
     metric_set(METRIC_ENGINE_DOWN, down);

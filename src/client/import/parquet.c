@@ -6,6 +6,7 @@
 
 #include "os/file.h"
 #include "os/os.h"
+#include "os/processor.h"
 
 /* The file is named by its descriptor, because the engine would expand wildcards in a path and
  * take PostHog's suffix, as in .parquet.zst, for the compression of the whole file. Descriptors
@@ -20,14 +21,22 @@
     " date_time_output_format = 'iso', output_format_json_quote_64bit_integers = 0,"          \
     " output_format_json_escape_forward_slashes = 0"
 
+/* The library that the operator has named, or nullptr. */
+static const char *given_library(const struct import_parquet *p)
+{
+    const char *given = p->library != NULL ? p->library : getenv("TALLYMAN_ENGINE_LIBRARY");
+
+    return given != nullptr && given[0] != '\0' ? given : nullptr;
+}
+
 static bool find_library(const struct import_parquet *p, char path[OS_PATH_BYTES])
 {
     static const char *const places[] = {LIBRARY_BESIDE, LIBRARY_SYSTEM};
-    const char *given = p->library != NULL ? p->library : getenv("TALLYMAN_ENGINE_LIBRARY");
+    const char *given = given_library(p);
     char folder[OS_PATH_BYTES];
     struct os_stat st;
 
-    if (given != NULL && given[0] != '\0') {
+    if (given != nullptr) {
         (void)snprintf(path, OS_PATH_BYTES, "%s", given);
         return os_stat(path, &st) == 0;
     }
@@ -48,8 +57,15 @@ static int start_engine(struct import_parquet *p, struct err *e)
     static char no_config[] = "--config-file=/dev/null/config.xml";
     char *const options[] = {program, no_config, NULL};
     char path[OS_PATH_BYTES];
+    bool found = find_library(p, path);
+    const char *fault = library_processor_fault();
 
-    if (!find_library(p, path)) {
+    /* Without AVX2, the pinned library would end this process by SIGILL. */
+    if (fault != nullptr && (!found || processor_lacks_avx2()) && given_library(p) == nullptr) {
+        return err_set(e, ERR_UNSUPPORTED, "%s. You can also import it from another machine",
+                       fault);
+    }
+    if (!found) {
         return err_set(e, ERR_UNSUPPORTED,
                        "libchdb.so was not found; install the analytics engine (docs/install.md) "
                        "or pass --engine-library");

@@ -1,6 +1,5 @@
 /* tus_client: sends one file to an artifact door by tus 1.0.0, until there is a receipt for it
- * (spec/artifacts.md sections 4, 5 and 13). The caller keeps the session, so that a later
- * process can go on.
+ * (docs/reference/tus-api.md). The caller keeps the session, so that a later process can go on.
  *
  * One thread for each upload; everything blocks, and looks at interrupt.h often. Memory is bounded
  * whatever the file's size. Nothing here needs a token, and none is sent. */

@@ -17,6 +17,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "os/processor.h"
 #include "os/tzdata.h"
 
 struct library_analysis {
@@ -83,6 +84,18 @@ static int find_call(void *handle, const char *name, void *into, struct err *e)
     }
     memcpy(into, &found, sizeof found);
     return 0;
+}
+
+const char *library_processor_fault(void)
+{
+#if defined(__x86_64__)
+    return processor_lacks_avx2()
+               ? "this processor lacks AVX2, which the embedded engine needs; in "
+                 "a virtual machine, choose the CPU type `host`"
+               : nullptr;
+#else
+    return "the embedded engine is packaged only for x86-64, and this is another processor";
+#endif
 }
 
 int library_load(const char *path, struct err *e)

@@ -21,6 +21,10 @@
 #define LIBRARY_BESIDE "engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"
 #define LIBRARY_SYSTEM "../lib/tallyman/libchdb.so"
 
+/* Says why the library that we pin cannot run on this processor, and what helps there; nullptr if
+ * it can. An operator's own build of the library may run anyway. */
+const char *library_processor_fault(void);
+
 /* Loads the library and finds its calls, its signal handlers switched off. ERR_UNSUPPORTED with the
  * loader's reason or the name of the missing call. Sets the process's time zone to UTC. */
 int library_load(const char *path, struct err *e) MUST_CHECK;

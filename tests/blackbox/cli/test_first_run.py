@@ -162,6 +162,15 @@ def test_a_failed_download_of_the_engine_names_its_cause_and_remedy(checkout):
     assert "no network" in checkout.shown and "ENGINE=0 make run" in checkout.shown
 
 
+def test_a_processor_without_avx2_is_named_before_any_long_step(checkout):
+    (checkout.path / "cpuinfo").write_text("flags : sse4_2 avx\n")
+    checkout.download_engine(OFFLINE)
+    checkout.script("scripts/setup", "echo installing")
+    checkout.start(CPUINFO="cpuinfo", ONCE="1")
+    assert checkout.end() == 0, checkout.shown
+    assert "AVX2" in checkout.lines()[0] and "are queued" in checkout.shown
+
+
 def test_a_failed_build_ends_the_downloads(checkout):
     checkout.download_engine(ENDLESS)
     checkout.make("echo 'a compiler error'; false")

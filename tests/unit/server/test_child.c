@@ -162,7 +162,7 @@ static void test_pauses_grow_and_start_over(void **state)
     for (size_t i = 0; i < sizeof pauses / sizeof *pauses; i++) {
         end_with(9);
         assert_int_equal(child.state, CHILD_PAUSED);
-        assert_string_equal(child.last_exit, "signal 9");
+        assert_non_null(strstr(child.last_exit, "signal 9 (Killed): probably the machine"));
         pass_ms(pauses[i] - 1);
         assert_int_equal(child.state, CHILD_PAUSED);
         pass_ms(1);
@@ -307,7 +307,7 @@ static void real_child(const char *script, const char *last_exit)
 static void test_a_real_child(void **state)
 {
     (void)state;
-    real_child("read x <&3; exit 4", "signal 15");
+    real_child("read x <&3; exit 4", "signal 15 (Terminated)");
 }
 
 /* Nowhere to sleep: it is killed at once rather than waited for in a loop. */
