@@ -2,9 +2,11 @@
  * /proc shows the host's path, so missing directories on the way to the top are skipped. */
 #include "os/machine.h"
 
+#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #include "os/file.h"
 #include "os/os.h"
@@ -137,4 +139,17 @@ uint64_t machine_own_memory_bytes(void)
 
     read_text("/proc/self", "status", text);
     return (number_at(after(text, "RssAnon:")) + number_at(after(text, "VmSwap:"))) * 1024;
+}
+
+void machine_return_free_memory(void)
+{
+    (void)malloc_trim(0);
+}
+
+uint64_t machine_own_cpu_ms(void)
+{
+    struct timespec used = {};
+
+    (void)clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &used);
+    return (uint64_t)used.tv_sec * 1000 + (uint64_t)used.tv_nsec / 1000000;
 }

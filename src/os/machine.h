@@ -18,5 +18,10 @@ uint64_t machine_online_cores(const char *root);
 /* The memory that this process has allocated and used, in RAM or in swap. Mapped files do not
  * count. 0 if it cannot be read. */
 uint64_t machine_own_memory_bytes(void);
+/* Gives the pages that this process has freed back to the kernel. */
+void machine_return_free_memory(void);
+
+/* The CPU time of all this process's threads. 0 if it cannot be read. */
+uint64_t machine_own_cpu_ms(void);
 
 #endif

@@ -35,6 +35,7 @@
 #include "server/serve_capture.h"
 #include "server/serve_disk.h"
 #include "server/serve_internal.h"
+#include "server/serve_memory.h"
 #include "server/serve_sandbox.h"
 #include "server/watchdog.h"
 #include "store/disk_reserve.h"
@@ -136,6 +137,7 @@ static void on_tick(void *ctx)
     if (manage_has_queue(&sv->manage)) {
         serve_disk_tick(sv->store, sv->delivery.embedded);
     }
+    serve_memory_tick();
     activity_tick(&sv->manage);
     manage_query_tick(&sv->manage);
     checks_server(&sv->manage);
