@@ -154,7 +154,7 @@ static int remove_erased_profile(struct import_screen *screen, struct capture_ev
         return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
     }
     ev->ev.text = slice_of(copy, text->len);
-    return capture_prepare(screen->batch, ev, 1, e);
+    return capture_prepare_event(screen->batch, ev, e);
 }
 
 /* All IDs come first, because any line may show whose person an earlier one states. */
