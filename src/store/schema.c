@@ -183,7 +183,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_ENRICHMENT_FROM_ZONE,
                                                   closed_uploads,
                                                   events_stored_once,
-                                                  SCHEMA_IMPORTS};
+                                                  SCHEMA_IMPORTS,
+                                                  SCHEMA_LINK_EXPIRY};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

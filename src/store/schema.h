@@ -39,7 +39,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        36
+#define SCHEMA_VERSION        37
 #define SCHEMA_EVENT_ROWS     12 /* the version that added checksums and compression */
 #define SCHEMA_EVENT_LAYOUT   25
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */

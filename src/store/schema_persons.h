@@ -61,6 +61,9 @@
     " id INTEGER NOT NULL, PRIMARY KEY(project, origin)) STRICT, WITHOUT ROWID;"          \
     "ALTER TABLE person_backlog ADD COLUMN exported TEXT NOT NULL DEFAULT '';"
 
+/* link_expiry.h */
+#define SCHEMA_LINK_EXPIRY "ALTER TABLE person_ids ADD COLUMN expires INTEGER;"
+
 #define VERIFY_PERSON_ORIGINS                                                                  \
     "SELECT project, origin, 0, 'imported person ' || lower(hex(origin)) || ': ' || CASE"      \
     " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'"             \

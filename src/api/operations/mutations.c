@@ -7,7 +7,9 @@
 #include "events/clickhouse/statement.h"
 #include "events/ingest/identity.h"
 #include "events/schema/events_schema.h"
+#include "store/persons/persons.h"
 #include "worker/job.h"
+#include "json/read.h"
 
 #define LOOKUP_MS 25000
 
@@ -60,6 +62,20 @@ void mutations_name_actor(const struct call *call, char *out, size_t size)
     }
 }
 
+/* A correction can give an event an old daily ID, or a later time. */
+static int keep_link(struct call *call, struct slice row, struct err *e)
+{
+    char id[PERSON_ID_BYTES_MAX + 1];
+
+    if (!json_member_text(row, SLICE("distinct_id"), id, sizeof id) ||
+        !person_id_is_daily(slice_cstr(id))) {
+        return 0;
+    }
+    const struct uuid hash = person_id_hash(call_input(call, "id")->text, slice_cstr(id));
+    int r = person_keep_link(call->m->store, call->project, &hash, LINK_LASTS, e);
+    return r < 0 ? r : 0;
+}
+
 int mutations_accept(struct call *call, const struct event_head *head, struct mutation *m,
                      struct err *e)
 {
@@ -71,6 +87,7 @@ int mutations_accept(struct call *call, const struct event_head *head, struct mu
     m->actor = slice_cstr(actor);
     int r = mutation_accept(call->m->store, head, m, e);
     m->actor = SLICE("");
+    r = r != 0 || m->deletion ? r : keep_link(call, m->payload, e);
     if (r == ERR_OUTBOX_FULL) {
         call->result.header = "Retry-After";
         call->result.header_value = "1";

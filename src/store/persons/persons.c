@@ -3,6 +3,7 @@
 #include "store/persons/persons.h"
 
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "base/hash.h"
 #include "os/os.h"
@@ -54,6 +55,7 @@ static int read_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
     id->claim = (struct person_claim){.time_us = sqlite3_column_int64(row, 7),
                                       .rank = sqlite3_column_int64(row, 8),
                                       .cluster = sqlite3_column_int64(row, 9)};
+    id->expires = sqlite3_column_int64(row, 11);
     int r = sql_column_uuid(row, 10, &id->hash, e);
     return r != 0 ? r : 1;
 }
@@ -153,6 +155,15 @@ static int update_id(struct store *s, const struct person_id *id, struct err *e)
     return run(s, ST_PERSON_ID_SET, SQL_ARGS(SQL_INT(id->row), ID_COLUMNS(id)), e);
 }
 
+/* Without a claim, nothing says on which day a daily ID was in use. The time of the claim counts
+ * too, because the clock may be slow during a rebuild. */
+static int64_t first_expiry(const struct person_id *id)
+{
+    return person_id_is_daily(id->text) && id->claim.time_us != 0
+               ? link_expiry_after(MAX(id->version, id->claim.time_us))
+               : LINK_LASTS;
+}
+
 static int save_id(struct store *s, int64_t project, struct person_id *id, struct err *e)
 {
     int r = next_version(s, &id->version, e);
@@ -161,7 +172,9 @@ static int save_id(struct store *s, int64_t project, struct person_id *id, struc
         r = update_id(s, id, e);
     } else if (r == 0) {
         r = run(s, ST_PERSON_ID_ADD,
-                SQL_ARGS(SQL_INT(project), SQL_UUID(&id->hash), ID_COLUMNS(id)), e);
+                SQL_ARGS(SQL_INT(project), SQL_UUID(&id->hash), ID_COLUMNS(id),
+                         SQL_INT(first_expiry(id))),
+                e);
         id->row = sqlite3_last_insert_rowid(s->db);
         r = r != 0 ? r : person_index_add(s, &id->hash, id->row, e);
     }
@@ -486,6 +499,21 @@ int person_note_erasure(struct store *s, int64_t project, struct person_id *id, 
 {
     id->deleted_us = person_live_time(erased_ms);
     return save_id(s, project, id, e);
+}
+
+int person_keep_link(struct store *s, int64_t project, const struct uuid *hash, int64_t day,
+                     struct err *e)
+{
+    struct person_id id = {.hash = *hash};
+    int r = person_find_id(s, project, &id, e);
+
+    if (r != 0 || id.row == 0 || id.expires >= MIN(day, LINK_LASTS)) {
+        return r;
+    }
+    r = sql_run(s->db, "UPDATE person_ids SET expires = ?2 WHERE id = ?1",
+                SQL_ARGS(SQL_INT(id.row), SQL_INT(LINK_LASTS)), e);
+    r = r != 0 ? r : save_id(s, project, &id, e);
+    return r != 0 ? r : 1;
 }
 
 int person_adopt_deletion(struct store *s, int64_t project, const struct uuid *hash,

@@ -196,8 +196,8 @@ static const struct {
     {"DROP TRIGGER events_added", "schema: trigger events_added is missing or different"},
     {"DROP INDEX keys_project", "schema: index keys_project is missing or different"},
     {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
-    {"PRAGMA user_version=999", "schema version 999; this program supports 4 to 36"},
-    {"PRAGMA user_version=3", "schema version 3; this program supports 4 to 36"},
+    {"PRAGMA user_version=999", "schema version 999; this program supports 4 to 37"},
+    {"PRAGMA user_version=3", "schema version 3; this program supports 4 to 37"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 
