@@ -20,6 +20,9 @@ enum measure {
     MEASURE_P75
 };
 
+/* Appends the text of an event's property, from its JSON. This includes $error and $download. */
+void analyses_put_property(struct buf *sql, struct slice key);
+
 /* Return one of these from prepare. analyses_api.c defines and checks their inputs. */
 int analyses_run_trend(struct call *call, struct err *e) MUST_CHECK;
 int analyses_run_funnel(struct call *call, struct err *e) MUST_CHECK;

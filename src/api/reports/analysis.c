@@ -334,7 +334,7 @@ int analysis_write(struct call *call, const char *file, const char *sql,
                    {"path is kept", .sql = paths ? "NOT is_excluded_path(address)" : "1"},
                    {"profile is kept", .sql = a->tests_profiles ? "{{profile test}}" : "1"},
                    {"rows", .sql = "tracked"}, {"times of rows", .sql = "tracked"},
-                   {"stream", .sql = "stream"}),
+                   {"stream", .sql = "stream"}, {"masked", .sql = analysis_mask_function(call)}),
         &derived_from_json};
 
     sql_expand(&call->scratch, sql, &(struct sql_scope){file, values, &shared});

@@ -77,6 +77,9 @@ int analysis_write(struct call *call, const char *file, const char *sql,
 int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e) MUST_CHECK;
 /* Whether a filter on a page must also test the path that a group has renamed. */
 bool analysis_matches_original_paths(const struct call *call);
+/* The SQL function that gives a campaign tag or an event's name as the caller may see it, or "" if
+ * nothing is hidden. Statements name it {{masked}}. */
+const char *analysis_mask_function(const struct call *call);
 /* Returns ERR_FORBIDDEN, and names `what`, if the caller may only view reports. */
 int analysis_refuse_viewer(const struct call *call, const char *what, struct err *e) MUST_CHECK;
 

@@ -1,7 +1,7 @@
 /* A project's page groups as the SQL function page_group. Each pattern is one replacement, which
  * ClickHouse runs once for each distinct page. A mark keeps later patterns from matching again.
  * For viewers, page_group also hides tokens and email addresses. Exclusions use excluded_as, which
- * does not, so that everyone gets the same totals. */
+ * does not, so that everyone gets the same totals. `masked` hides email addresses in other texts. */
 #include "api/reports/analysis.h"
 
 #include "events/clickhouse/statement.h"
@@ -96,6 +96,17 @@ static void put_function(struct buf *sql, const char *name, const char *body, co
     buf_printf(sql, " AS %s,\n", name);
 }
 
+/* The table of visits is made without a caller. */
+static bool is_for_viewer(const struct call *call)
+{
+    return call->caller != nullptr && caller_is_viewer(call->caller);
+}
+
+const char *analysis_mask_function(const struct call *call)
+{
+    return is_for_viewer(call) ? "masked" : "";
+}
+
 int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e)
 {
     bool grouped = call_project(call)->page_groups != NULL;
@@ -107,9 +118,9 @@ int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e)
         }
         put_function(sql, "excluded_as", "{{without the mark}}", page);
     }
-    /* The table of visits is made without a caller. */
-    if (call->caller != NULL && caller_is_viewer(call->caller)) {
-        put_function(sql, "page_group", "{{for viewers}}", page);
+    if (is_for_viewer(call)) {
+        put_function(sql, "page_group", "{{page for viewers}}", page);
+        put_function(sql, "masked", "{{text for viewers}}", page);
     } else {
         put_function(sql, "page_group", grouped ? "{{without the mark}}" : "text", page);
     }

@@ -3,6 +3,14 @@
 -- name: without the mark
 replaceRegexpOne({{marked page}}, '^\x01', '')
 
+-- A campaign tag or an event's name with an email address becomes :id. So does a screen's name, which has no slash before it.
+-- name: text for viewers
+replaceRegexpOne(text, '(?s)^.*{{email address}}.*', ':id')
+-- name: page for viewers
+replaceRegexpOne({{for viewers}}, '^[^/]*{{email address}}[^/]*', ':id')
+-- name: email address
+[^/\\s](?:@|%(?:25)?40)[^/\\s]+(?:[.]|%2[Ee])\\pL{2}
+
 -- A segment becomes :id if it has an email address or a token. A token is a run of at least 12 letters and digits, with a
 -- digit. Below 20 characters it must also be hexadecimal or have both cases, so that /iphone15promax keeps its name.
 --

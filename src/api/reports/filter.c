@@ -305,7 +305,9 @@ static int put_operators(struct call *call, struct buf *sql, struct filter *f, s
             break;
         }
         if (count != 0 && f->mode == FILTER_ONE) {
-            return err_set(e, ERR_INVALID_REQUEST, "the filter event can have only one operator");
+            return err_set(e, ERR_INVALID_REQUEST,
+                           "the filters event, goal_page, outbound_link and download can have only "
+                           "one operator");
         }
         if (count != 0) {
             buf_put_cstr(sql, f->mode == FILTER_ANY ? " OR " : " AND ");

@@ -1,6 +1,7 @@
 /* The traffic report. traffic.sql has its statement. */
 #include "api/reports/traffic.h"
 
+#include "api/reports/traffic_clicks.h"
 #include "api/reports/traffic_views.h"
 #include "api/reports/traffic_visits.h"
 #include "events/schema/derived.h"
@@ -20,17 +21,19 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
  * added at the end. */
 // clang-format off
 #define BY_ORIGIN(what) "By the " what " of each session's first view"
+#define MASKED(column)  "{{masked}}(" column ")"
 #define LISTS(X)                                                                                  \
     X("pages", "page", "page", ON_PAGE, entry, "By path, most visitors first")                    \
     X("referrers", "referrer", "{{origin's owner}}", ON_ORIGIN, rated,                            \
       BY_ORIGIN("referring host, or its owner's name,"))                                          \
-    X("sources", "source", "utm_source", ON_ORIGIN, rated, BY_ORIGIN("utm_source"))               \
-    X("mediums", "medium", "utm_medium", ON_ORIGIN, rated, BY_ORIGIN("utm_medium"))               \
-    X("campaigns", "campaign", "utm_campaign", ON_ORIGIN, rated, BY_ORIGIN("utm_campaign"))       \
+    X("sources", "source", MASKED("utm_source"), ON_ORIGIN, rated, BY_ORIGIN("utm_source"))       \
+    X("mediums", "medium", MASKED("utm_medium"), ON_ORIGIN, rated, BY_ORIGIN("utm_medium"))       \
+    X("campaigns", "campaign", MASKED("utm_campaign"), ON_ORIGIN, rated,                          \
+      BY_ORIGIN("utm_campaign"))                                                                  \
     X("countries", "country", "country", ON_ORIGIN, rated, BY_ORIGIN("$geoip_country_code"))      \
     X("devices", "device", "device_type", ON_ORIGIN, rated, BY_ORIGIN("$device_type"))            \
     X("browsers", "browser", "browser", ON_ORIGIN, rated, BY_ORIGIN("$browser"))                  \
-    X("events", "event", "name", ON_EVENT, entry, "Events other than views, by name")             \
+    X("events", "event", MASKED("name"), ON_EVENT, entry, "Events other than views, by name")     \
     X("operating_systems", "os", "os", ON_ORIGIN, rated, BY_ORIGIN("$os"))                        \
     X("channels", "channel", "{{channel}}", ON_ORIGIN, rated,                                     \
       BY_ORIGIN("channel (direct, search, social, email, paid, ai or other)"))                    \
@@ -45,7 +48,14 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
       ON_REQUEST "The nearest other page after that of the filter page, which it needs")          \
     X("previous_pages", , , , neighbour, ON_REQUEST "Like next_pages, for the page before")       \
     X("live_pages", , , , live, ON_REQUEST "The latest page of each of live_visitors")
-#define ALL_LISTS(X) LISTS(X) VIEW_LISTS(X)
+/* Those of traffic_clicks.c. */
+#define CLICK_LISTS(X)                                                                            \
+    X("outbound_links", "outbound_link", "outbound_link", ON_OUTBOUND, clicked,                   \
+      ON_REQUEST "Clicked links to other hosts, by address, or for a viewer by host")             \
+    X("downloads", "download", "download", ON_DOWNLOAD, clicked,                                  \
+      ON_REQUEST "Clicked links to files, by address. It needs the scope query:read")
+#define ALL_LISTS(X) LISTS(X) VIEW_LISTS(X) CLICK_LISTS(X)
+#define FILTERS(X)   LISTS(X) CLICK_LISTS(X) X(, "goal_page", "page", ON_GOAL_PAGE)
 // clang-format on
 #define LIST_NAME(list, ...)                              list ", "
 #define LIST_ROW(list, ...)                               list,
@@ -59,14 +69,14 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
 static const struct traffic_filter {
     const char *name, *subject;
     enum condition condition;
-} traffic_filters[] = {LISTS(FILTER_ROW){0}};
+} traffic_filters[] = {FILTERS(FILTER_ROW){0}};
 
 static const char *const list_names[] = {ALL_LISTS(LIST_ROW) NULL};
-static const char *const view_list_names[] = {VIEW_LISTS(LIST_ROW) NULL};
+static const char *const requested_list_names[] = {VIEW_LISTS(LIST_ROW) CLICK_LISTS(LIST_ROW) NULL};
 
 static bool is_included_by_default(const char *list)
 {
-    const char *const *name = view_list_names;
+    const char *const *name = requested_list_names;
 
     while (*name != NULL && strcmp(*name, list) != 0) {
         name++;
@@ -111,14 +121,17 @@ static int add_condition(struct call *call, struct conditions *c, const struct t
                          struct slice test, struct err *e)
 {
     struct buf *sql = &c->on[t->condition], subject = {0};
-    bool is_page = t->condition == ON_PAGE || t->condition == ON_ENDS;
+    bool is_page =
+        t->condition == ON_PAGE || t->condition == ON_ENDS || t->condition == ON_GOAL_PAGE;
+    const struct sql_scope scope = {
+        nullptr, SQL_VALUES({"masked", .sql = analysis_mask_function(call)}), c->scope};
 
     buf_put_cstr(&subject, is_page ? "page_group(" : "");
-    sql_expand(&subject, t->subject, c->scope);
+    sql_expand(&subject, t->subject, &scope);
     buf_put_cstr(&subject, is_page ? ")" : "");
     buf_put_char(&subject, '\0');
     struct filter f = {.subject = subject.failed ? "" : subject.ptr,
-                       .mode = t->condition == ON_EVENT ? FILTER_ONE : FILTER_ALL};
+                       .mode = t->condition >= FIRST_GOAL ? FILTER_ONE : FILTER_ALL};
     if (t->condition == ON_HOST) {
         f.kind = FILTER_HOST;
     } else if (strcmp(t->name, "channel") == 0) {
@@ -131,7 +144,7 @@ static int add_condition(struct call *call, struct conditions *c, const struct t
     buf_put_cstr(sql, sql->len != 0 ? " AND " : "");
     sql->failed |= subject.failed;
     int r = filter_put(call, sql, &f, test, e);
-    c->without_event |= t->condition == ON_EVENT && f.negated;
+    c->negated[t->condition] |= f.negated;
     buf_free(&subject);
     return r;
 }
@@ -149,7 +162,7 @@ int traffic_read_filters(struct call *call, struct conditions *c, struct err *e)
         }
         if (t->name == NULL) {
             return err_set(e, ERR_INVALID_REQUEST,
-                           "filters can have " LISTS(FILTER_NAME) "and no other name");
+                           "filters can have " FILTERS(FILTER_NAME) "and no other name");
         }
         if (add_condition(call, c, t, test, e) != 0) {
             return e->code;
@@ -163,6 +176,42 @@ void traffic_free_conditions(struct conditions *c)
     for (size_t i = 0; i < CONDITION_COUNT; i++) {
         buf_free(&c->on[i]);
     }
+}
+
+bool traffic_has_any(const struct conditions *c, enum condition first, enum condition end)
+{
+    while (first < end && c->on[first].len == 0) {
+        first++;
+    }
+    return first < end;
+}
+
+static int check_conversion(const struct call *call, const struct conditions *c, struct err *e)
+{
+    bool has_goal = false;
+
+    for (enum condition which = FIRST_GOAL; which < CONDITION_COUNT; which++) {
+        has_goal |= c->on[which].len != 0 && !c->negated[which];
+    }
+    if (call_input(call, "conversion")->number != 0 && !has_goal) {
+        return err_set(
+            e, ERR_INVALID_REQUEST,
+            "conversion needs a goal: the filter event, goal_page, outbound_link or "
+            "download, as in {\"goal_page\":\"/thanks\"}, without is_not or not_contains");
+    }
+    return 0;
+}
+
+int traffic_append(struct call *call, struct buf *out, const char *file, const char *sql,
+                   const struct sql_value *values, struct err *e)
+{
+    struct slice text;
+
+    if (analysis_write(call, file, sql, values, &text, e) != 0) {
+        return e->code;
+    }
+    buf_put_slice(out, text);
+    return out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query") : 0;
 }
 
 static bool starts_a_month(const struct call *call)
@@ -213,6 +262,53 @@ static const struct buf *if_given(const struct conditions *c, enum condition whi
     return c->on[which].len != 0 ? &c->on[which] : NULL;
 }
 
+/* Appends the condition that a row's visit meets all goals, or only the negated ones. */
+static int write_goals(struct call *call, const struct conditions *c, bool only_negated,
+                       struct buf *out, struct err *e)
+{
+    static const char *const tests[] = {[ON_EVENT] = "{{has the event}}",
+                                        [ON_GOAL_PAGE] = "has_goal_page",
+                                        [ON_OUTBOUND] = "{{has the outbound link}}",
+                                        [ON_DOWNLOAD] = "{{has the download}}"};
+    int r = 0;
+
+    buf_put_char(out, '1');
+    for (enum condition which = FIRST_GOAL; r == 0 && which < CONDITION_COUNT; which++) {
+        if (if_given(c, which) != nullptr && (c->negated[which] || !only_negated)) {
+            r = traffic_append(
+                call, out, traffic_sql, " AND max({{test}}) {{of the visit}} != {{negated}}",
+                SQL_VALUES({"test", .sql = tests[which]}, {"value passes", .text = &c->on[which]},
+                           {"negated", .sql = c->negated[which] ? "1" : "0"}),
+                e);
+        }
+    }
+    return r;
+}
+
+/* The texts of a statement that are written before it. */
+struct fragments {
+    struct additions more;
+    struct buf goals, negated_goals;
+};
+
+static int write_fragments(struct call *call, const struct conditions *c, unsigned variant,
+                           struct fragments *out, struct err *e)
+{
+    int r = traffic_views_write(call, c, variant, &out->more, e);
+
+    r = r != 0 ? r : traffic_clicks_write(call, c, &out->more, e);
+    r = r != 0 ? r : write_goals(call, c, false, &out->goals, e);
+    return r != 0 ? r : write_goals(call, c, true, &out->negated_goals, e);
+}
+
+static void free_fragments(struct fragments *f)
+{
+    buf_free(&f->more.steps);
+    buf_free(&f->more.rows);
+    buf_free(&f->goals);
+    buf_free(&f->negated_goals);
+}
+
 static int write_statement(struct call *call, const struct conditions *c, unsigned variant,
                            struct err *e)
 {
@@ -220,27 +316,28 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
     struct selection s = select_lists(call);
     bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
     bool from_first = starts_a_month(call);
-    struct view_lists views = {0};
-    bool by_event = if_given(c, ON_EVENT) != NULL, by_visit = false;
-
-    for (enum condition which = 0; which < CONDITION_COUNT; which++) {
-        by_visit |= which != ON_EVENT && if_given(c, which) != NULL;
-    }
-    bool filtered = by_visit || by_event, by_origin = if_given(c, ON_ORIGIN) != NULL;
+    struct fragments f = {};
+    bool by_goal = traffic_has_any(c, FIRST_GOAL, CONDITION_COUNT);
+    bool by_visit = traffic_has_any(c, 0, FIRST_GOAL);
+    bool baseline = call_input(call, "conversion")->number != 0;
+    bool filtered = by_visit || by_goal, by_origin = if_given(c, ON_ORIGIN) != NULL;
     bool by_view = by_origin || if_given(c, ON_PAGE) != NULL || if_given(c, ON_HOST) != NULL;
+    const char *sessions = filtered ? "filtered_sessions" : "all_sessions";
     const struct sql_value *values = SQL_VALUES(
         {"from the first of a month", .sql = from_first ? "1" : "0"},
         {"origin passes", "1", if_given(c, ON_ORIGIN)}, {"page passes", "1", if_given(c, ON_PAGE)},
         {"host passes", "1", if_given(c, ON_HOST)}, {"ends pass", "1", if_given(c, ON_ENDS)},
-        {"name passes", .text = &c->on[ON_EVENT]}, {"negated", .sql = c->without_event ? "1" : "0"},
+        {"goal page passes", .text = &c->on[ON_GOAL_PAGE]},
+        {"has the goal page", .sql = if_given(c, ON_GOAL_PAGE) ? "{{views the goal page}}" : "0"},
         {"passing pages", .sql = if_given(c, ON_PAGE) != NULL
                                      ? "arrayFilter(page -> {{page passes}}, pages)"
                                      : "pages"},
-        {"session is kept", .sql = by_event ? "events_pass" : "1"},
+        {"session is kept", .sql = by_goal && !baseline ? "meets_goals" : "1"},
         {"visit passes", .sql = by_visit ? "visit_passes" : "1"},
-        {"events pass", .sql = by_event ? "max(arrayExists(name -> {{name passes}}, sent)) "
-                                          "OVER (PARTITION BY visitor, visit) != {{negated}}"
-                                        : "1"},
+        {"goals are met", .text = &f.goals}, {"negated goals are met", .text = &f.negated_goals},
+        {"and is baseline", .sql = baseline ? ", is_current = 2" : ""},
+        {"and baseline figures", .sql = baseline ? ",\n  {{baseline figures}}" : ""},
+        {"without the baseline", .sql = baseline ? "{{baseline is dropped}}" : ""},
         {"session may pass", .sql = many && by_view ? "{{of a person who may pass}}" : "1"},
         {"view passes", .sql = by_origin ? "{{origin passes}}"
                                          : "{{host passes}} AND notEmpty({{passing pages}})"},
@@ -249,9 +346,9 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
         {"parts of sessions", .sql = pauses ? "{{rows with sessions}}" : "tracked"},
         {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
         {"for filters", .sql = filtered ? "{{filtered sessions}}" : ""},
-        {"sessions to count", .sql = filtered ? "filtered_sessions" : "all_sessions"},
-        {"steps of views", .text = &views.steps}, {"rows of all lists", .text = &views.rows},
-        {"and list is wanted", .text = &s.lists},
+        {"sessions to count", .sql = baseline ? "{{sessions and the baseline}}" : sessions},
+        {"steps of other lists", .text = &f.more.steps},
+        {"rows of all lists", .text = &f.more.rows}, {"and list is wanted", .text = &s.lists},
         {"listed origins", .sql = s.origins ? "first_origins" : "'[]'"},
         {"listed entry", .sql = s.entries ? "entry_path" : "''"},
         {"listed exit", .sql = s.exits ? "exit_path" : "''"},
@@ -262,14 +359,13 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
          .sql = s.pages || s.events ? "{{counts of pages and events}}" : ""},
         {"and if viewed", .sql = s.events ? "" : " AND viewed"},
         {"and unless viewed", .sql = s.pages ? "" : " AND NOT viewed"});
-    int r = traffic_views_write(call, c, variant, &views, e);
+    int r = write_fragments(call, c, variant, &f, e);
 
     if (r == 0) {
         r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->variants[variant], e);
     }
     buf_free(&s.lists);
-    buf_free(&views.steps);
-    buf_free(&views.rows);
+    free_fragments(&f);
     if (r != 0 || variant != 0) {
         return r;
     }
@@ -287,6 +383,7 @@ static int query_traffic(struct call *call, struct err *e)
     int r = traffic_read_filters(call, &c, e);
 
     r = r != 0 ? r : check_lists(call, e);
+    r = r != 0 ? r : check_conversion(call, &c, e);
     r = r != 0 ? r : analysis_begin(call, INTERVALS_MAX, 2, e);
     for (unsigned variant = 0; r == 0 && variant < REPORT_VARIANTS; variant++) {
         r = write_statement(call, &c, variant, e);
@@ -327,12 +424,16 @@ static bool has_member(const struct field *list, const char *name)
 static const char *const *columns_of(const struct field *list)
 {
     static const char *const counted[] = {ENTRY_COLUMNS, NULL};
-    static const char *const with_rates[] = {ENTRY_COLUMNS, RATE_COLUMNS, NULL};
+    static const char *const with_baseline[] = {ENTRY_COLUMNS, "all_visitors", NULL};
+    static const char *const with_rates[] = {ENTRY_COLUMNS, RATE_COLUMNS, "all_visitors", NULL};
     static const char *const with_time[] = {"value", "session_count", "session_seconds", NULL};
     static const char *const only_visitors[] = {"value", "visitors", NULL};
 
     if (has_member(list, "bounce_rate")) {
         return with_rates;
+    }
+    if (has_member(list, "all_visitors")) {
+        return with_baseline;
     }
     if (has_member(list, "seconds")) {
         return with_time;
@@ -446,6 +547,10 @@ static int send_traffic(struct call *call, struct err *e)
     if (plan->as_of_ms != 0) {
         jw_time(call->out, "as_of", plan->as_of_ms);
     }
+    while (strcmp(field->name, "all_visitors") != 0) {
+        field++;
+    }
+    (void)analysis_put_columns(call->out, field, current, COLUMNS("all_visitors", "all_persons"));
     return 0;
 }
 
@@ -465,6 +570,9 @@ static int send_traffic(struct call *call, struct err *e)
 #define ENTRY_FIELDS                                                             \
     VISITOR_FIELDS,                                                              \
     FIELD(INT, "count", "Views, events, or for entry and exit pages sessions")
+#define BASELINE_FIELD                                                                   \
+    FIELD(INT, "all_visitors", "Only with conversion: its visitors without the goals", \
+          .optional = true)
 
 static const struct field point[] = {
     FIELD(TEXT, "start", "The interval's first day, or for an hour its local time"), COUNT_FIELDS,
@@ -474,8 +582,8 @@ static const struct field period[] = {
     FIELD(TEXT, "until", "While the period is running, the one before is counted only up to this "
           "local time", .nullable = true), COUNT_FIELDS,
     FIELD(OBJECTS, "series", "Every interval", .members = point), RATE_FIELDS, {0}};
-static const struct field entry[] = {ENTRY_FIELDS, {0}};
-static const struct field rated[] = {ENTRY_FIELDS, RATE_FIELDS, {0}};
+static const struct field entry[] = {ENTRY_FIELDS, BASELINE_FIELD, {0}};
+static const struct field rated[] = {ENTRY_FIELDS, RATE_FIELDS, BASELINE_FIELD, {0}};
 static const struct field timed[] = {
     VALUE_FIELD,
     FIELD(INT, "count", "Views that ended with the page's $pageleave or the session's next view"),
@@ -483,6 +591,7 @@ static const struct field timed[] = {
 static const struct field neighbour[] = {
     VISITOR_FIELDS, FIELD(INT, "count", "Moves between the two pages"), {0}};
 static const struct field live[] = {VISITOR_FIELDS, {0}};
+static const struct field clicked[] = {VISITOR_FIELDS, FIELD(INT, "count", "Clicks"), {0}};
 static const struct field sizes[] = {ALL_LISTS(SIZE_FIELD) {0}};
 
 const struct operation traffic_operations[] = {
@@ -492,7 +601,7 @@ const struct operation traffic_operations[] = {
      .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ | SCOPE_REPORTS_READ,
      .effect = EFFECT_READ,
      .input = FIELDS(PERIOD_FIELDS, INTERVAL_FIELD,
-                     FIELD(OBJECT, "filters", "Any of " LISTS(FILTER_NAME) "as listed: "
+                     FIELD(OBJECT, "filters", "Any of " FILTERS(FILTER_NAME) "as listed: "
                            "{\"country\":\"DE\"}. " FILTER_FORMS, .optional = true),
                      TOP_FIELD("Maximum rows of each list"), EXACT_FIELD, PERSON_FILTERS_FIELD,
                      MAX_AGE_FIELD,
@@ -502,7 +611,10 @@ const struct operation traffic_operations[] = {
                            .max = 100, .optional = true),
                      FIELD(BOOL, "approximate", "On a large site, allow a faster report whose "
                            "figures can be older and differ slightly; exact overrides this",
-                           .optional = true)),
+                           .optional = true),
+                     FIELD(BOOL, "conversion", "Add each row's all_visitors, the divisor of its "
+                           "conversion rate. It needs a goal: the filter event, goal_page, "
+                           "outbound_link or download", .optional = true)),
      .output = FIELDS(FIELD(OBJECT, "current", "The period", .members = period),
                       FIELD(OBJECT, "previous", "As many days before it, or the same part of the "
                             "months before", .members = period),
@@ -515,7 +627,10 @@ const struct operation traffic_operations[] = {
                       FIELD(OBJECT, "list_sizes", "The length of each included list before the "
                             "limit cut it", .members = sizes),
                       FIELD(TIME, "as_of", "Only in an approximate report: the time up to which it "
-                            "counts events. Its live_visitors is null", .optional = true)),
+                            "counts events. Its live_visitors is null", .optional = true),
+                      FIELD(INT, "all_visitors", "Only with conversion: the period's visitors "
+                            "without the goals", .optional = true),
+                      FIELD(INT, "all_persons", "Likewise, its persons", .optional = true)),
      .state_size = sizeof(struct analysis), .prepare = query_traffic, .reply = send_traffic},
     {0}};
 // clang-format on

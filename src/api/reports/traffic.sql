@@ -22,7 +22,7 @@
 --                      visits, origins and entry_pages, so `entry_count` is the divisor of their rates.
 --   listed             Each group is repeated for every row that it counts in: `origins` for nine lists, and a group
 --                      with a slot for its period's total, its interval and its host.
---                      traffic_views.sql adds the rows of its lists here.
+--                      traffic_views.sql and traffic_clicks.sql add the rows of their lists here.
 --   the result         A row for each list and value: list = 'referrers', value = 'Google', visitors = 1, amount = 2.
 --                      The periods are the lists 'current' and 'previous', in which k is 0 for the totals, or a slot.
 
@@ -77,6 +77,7 @@ all_sessions AS (
     groupArrayArrayIf(passing_pages, recent AND passing_views > 0) AS seen,
     groupArrayArrayIf(names, NOT viewed) AS sent,
     groupArrayArrayIf(arrayMap(delay -> toUnixTimestamp64Micro(began) + delay, offsets), NOT viewed) AS sent_times,
+    {{has the goal page}} AS has_goal_page,
     -- A minute allows for clocks that run ahead.
     max(ended >= toDateTime64(present - 300, 6) AND began < toDateTime64(present + 60, 6)) AS is_live,
     views > 0 AND argMinIf({{origin passes}}, by_beginning, viewed) AND {{ends pass}} AS passes
@@ -84,7 +85,7 @@ all_sessions AS (
   WHERE device_type != '$crawler' AND {{profile is kept}} AND {{session may pass}}
   GROUP BY {{session}}),
 {{for filters}}
-{{steps of views}}
+{{steps of other lists}}
 
 -- `counted` groups the entries by period, kind, name and slot. Parts without views stay apart, and so do those that no
 -- person sent (`by_person` is 0).
@@ -111,11 +112,11 @@ listed AS (
   FROM counted
   ARRAY JOIN multiIf(
     slot > 0, [(period, '', 0), (period, '', slot), ('hosts', name, 0)],
-    kind != 'origins', [(kind, if(kind = 'events', name, page_group(name)), 0)],
+    kind != 'origins', [(kind, if(kind = 'events', {{masked}}(name), page_group(name)), 0)],
     [('referrers', {{origin's owner}}, 0),
-      ('sources', utm_source, 0),
-      ('mediums', utm_medium, 0),
-      ('campaigns', {{campaign field}}, 0),
+      ('sources', {{masked}}(utm_source), 0),
+      ('mediums', {{masked}}(utm_medium), 0),
+      ('campaigns', {{masked}}({{campaign field}}), 0),
       ('countries', {{country field}}, 0),
       ('devices', {{device field}}, 0),
       ('browsers', {{browser field}}, 0),
@@ -140,10 +141,11 @@ SELECT list,
   -- The 1 is `recent`.
   max(has(people, cityHash64('$posthog_cookieless') + 1)) AS has_shared_id,
   max(by_person = 3) AS has_daily_ids,
-  count() OVER (PARTITION BY list) AS list_size
+  count() OVER (PARTITION BY list{{and is baseline}}) AS list_size{{and baseline figures}}
 FROM {{rows of all lists}}
 WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item != ''{{and list is wanted}})
-GROUP BY list, item, k
+GROUP BY list, item, k{{and is baseline}}
+{{without the baseline}}
 ORDER BY list, k, visitors DESC, amount DESC, item
 LIMIT wanted BY list, k
 
@@ -160,9 +162,9 @@ attributed AS (
     SELECT *, argMinIf(who, start, is_visit) OVER same_id AS host_person, minIf(moments[1], is_visit) OVER same_id AS host_moment
     FROM (
       SELECT is_current, who, is_somebody, shared_key, is_visit, passes, start, views, first_slot, first_origins, entry_path,
-        exit_path, bounced, duration, is_live,
+        exit_path, bounced, duration, is_live, has_goal_page,
         arrayResize(own_parts, passes * length(own_parts)) AS kept_parts,
-        if(passes, seen, []) AS kept_pages, if(passes, sent, []) AS kept_names,
+        if(passes, seen, []) AS kept_pages, if(passes, sent, []) AS kept_names, if(passes, sent_times, []) AS kept_times,
         if(is_visit, [toUnixTimestamp64Micro(started_at)], sent_times) AS moments, if(is_visit, [''], sent) AS own_names
       FROM all_sessions)
     WINDOW same_id AS (PARTITION BY shared_key))
@@ -172,10 +174,34 @@ attributed AS (
 filtered_sessions AS (
   WITH toUInt16(interval_of(fromUnixTimestamp64Micro(moment), if(is_current, first_day, earlier_day)) + 1) AS own_slot
   SELECT *, kept_pages AS seen, if(is_visit, kept_names, [own_name]) AS sent,
+    if(is_visit, kept_times, [moment]) AS sent_times,
     if(is_visit, kept_parts, [('', own_slot, 0, 1, own_name != '$groupidentify')]) AS own_parts,
-    {{events pass}} AS events_pass
+    {{goals are met}} AS meets_goals, {{negated goals are met}} AS in_baseline
   FROM attributed
   WHERE {{visit passes}}),
+
+-- Whether a row has a goal. The rows {{of the visit}} together decide.
+-- name: has the event
+arrayExists(name -> {{value passes}}, sent)
+-- name: has the outbound link
+arrayExists(sent_at -> (who, sent_at) IN (SELECT person, micros FROM clicks WHERE outbound_link != '' AND {{value passes}}), sent_times)
+-- name: has the download
+arrayExists(sent_at -> (who, sent_at) IN (SELECT person, micros FROM clicks WHERE download != '' AND {{value passes}}), sent_times)
+-- name: of the visit
+OVER (PARTITION BY visitor, visit)
+-- name: views the goal page
+max(viewed AND arrayExists(page -> {{goal page passes}}, pages))
+
+-- The baseline is the report without its goals, and has the divisors of the conversion rates. Its sessions are counted as a
+-- third period, in which `is_current` is 2. Each of its rows gives its figures to the report's row, and is then dropped.
+-- name: sessions and the baseline
+(SELECT * REPLACE (own_period AS is_current) FROM filtered_sessions
+  ARRAY JOIN arrayFilter((each, counts) -> counts, [is_current, 2], [meets_goals, is_current AND in_baseline]) AS own_period)
+-- name: baseline figures
+max(visitors) OVER same_row AS all_visitors, max(person_count) OVER same_row AS all_persons
+-- name: baseline is dropped
+WINDOW same_row AS (PARTITION BY list, item, k)
+QUALIFY NOT (is_current = 2)
 
 -- One pass, which is the quickest to plan. A session has entries in the order of `kinds`. Each of their fields is an array
 -- of its own, because an array of tuples is slow to build.

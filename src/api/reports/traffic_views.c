@@ -14,25 +14,13 @@ bool traffic_views_wanted(const struct call *call)
            traffic_wants(call, "live_pages");
 }
 
-static int append(struct call *call, struct buf *out, const char *sql,
-                  const struct sql_value *values, struct err *e)
-{
-    struct slice text;
-
-    if (analysis_write(call, traffic_views_sql, sql, values, &text, e) != 0) {
-        return e->code;
-    }
-    buf_put_slice(out, text);
-    return out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query") : 0;
-}
-
 int traffic_views_write(struct call *call, const struct conditions *c, unsigned variant,
-                        struct view_lists *out, struct err *e)
+                        struct additions *out, struct err *e)
 {
     const struct analysis *a = call->state;
     bool by_page = c->on[ON_PAGE].len != 0, by_host = c->on[ON_HOST].len != 0;
-    bool by_event = c->on[ON_EVENT].len != 0;
-    bool by_session = by_event || c->on[ON_ORIGIN].len != 0 || c->on[ON_ENDS].len != 0;
+    bool by_goal = traffic_has_any(c, FIRST_GOAL, CONDITION_COUNT);
+    bool by_session = by_goal || c->on[ON_ORIGIN].len != 0 || c->on[ON_ENDS].len != 0;
     bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
 
     if (!traffic_views_wanted(call)) {
@@ -55,13 +43,14 @@ int traffic_views_write(struct call *call, const struct conditions *c, unsigned 
         {"rows", .sql = "all_steps"},
         {"steps of sessions", .sql = pauses ? "{{rows with sessions}}" : "all_steps"},
         {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
-        {"sessions to count", .sql = by_event ? "filtered_sessions" : "all_sessions"},
-        {"session is kept", .sql = by_event ? "events_pass" : "passes"},
+        {"sessions to count", .sql = by_goal ? "filtered_sessions" : "all_sessions"},
+        {"session is kept", .sql = by_goal ? "meets_goals" : "passes"},
         {"visit counts", .sql = by_session ? "{{among the visits that count}}" : "1"},
         {"and page times", .sql = traffic_wants(call, "page_times") ? "{{page times}}" : ""},
         {"and neighbours", .sql = wants_neighbours(call) ? "{{neighbours}}" : ""},
         {"and live pages", .sql = traffic_wants(call, "live_pages") ? "{{live pages}}" : ""});
-    int r = append(call, &out->steps, "{{steps}}", values, e);
+    int r = traffic_append(call, &out->steps, traffic_views_sql, "{{steps}}", values, e);
 
-    return r != 0 ? r : append(call, &out->rows, "{{all lists}}", values, e);
+    return r != 0 ? r
+                  : traffic_append(call, &out->rows, traffic_views_sql, "{{all lists}}", values, e);
 }

@@ -5,16 +5,10 @@
 
 #include "api/reports/traffic.h"
 
-/* What they add to the statement of traffic.sql. */
-struct view_lists {
-    struct buf steps; /* more of the WITH clause */
-    struct buf rows;  /* `listed`, and their rows after it */
-};
-
 /* Whether the request names one of them. */
 bool traffic_views_wanted(const struct call *call);
 /* Fills *out for that variant of the statement. The caller frees its buffers in any case. */
 int traffic_views_write(struct call *call, const struct conditions *c, unsigned variant,
-                        struct view_lists *out, struct err *e) MUST_CHECK;
+                        struct additions *out, struct err *e) MUST_CHECK;
 
 #endif

@@ -16,13 +16,13 @@ static const struct served_list {
     const char *item;
 } served_lists[] = {{"pages", "page", "{{list of views}}", "page_group(page)"},
                     {"referrers", "referrer", NULL, "referrer"},
-                    {"sources", "source", NULL, "utm_source"},
-                    {"mediums", "medium", NULL, "utm_medium"},
-                    {"campaigns", "campaign", NULL, "utm_campaign"},
+                    {"sources", "source", NULL, "{{masked}}(utm_source)"},
+                    {"mediums", "medium", NULL, "{{masked}}(utm_medium)"},
+                    {"campaigns", "campaign", NULL, "{{masked}}(utm_campaign)"},
                     {"countries", "country", NULL, "country"},
                     {"devices", "device", NULL, "device_type"},
                     {"browsers", "browser", NULL, "browser"},
-                    {"events", NULL, "{{list of events}}", "name"},
+                    {"events", NULL, "{{list of events}}", "{{masked}}(name)"},
                     {"operating_systems", "os", NULL, "os"},
                     {"channels", "channel", NULL, "channel"},
                     {"hosts", "host", "{{list of views}}", "site"},
@@ -102,7 +102,7 @@ static bool serves_filter(struct slice name)
             return true;
         }
     }
-    return false;
+    return json_string_is(name, SLICE("goal_page"));
 }
 
 static bool serves_list(const char *name)
@@ -163,9 +163,12 @@ static void put_lists(struct buf *sql, const struct call *call, const struct sql
             sql_expand(sql, "{{and a list}}", &(struct sql_scope){NULL, values, scope});
         } else if (traffic_wants(call, l->name)) {
             const char *comma = sets.len != 0 ? ", " : "";
+            const struct sql_scope own = {NULL, values, scope};
 
-            buf_printf(&sets, "%s(%s)", comma, l->item);
-            buf_printf(&pairs, "%s('%s', toString(%s))", comma, l->name, l->item);
+            buf_put_cstr(&sets, comma);
+            sql_expand(&sets, "({{item}})", &own);
+            buf_put_cstr(&pairs, comma);
+            sql_expand(&pairs, "('{{list}}', toString({{item}}))", &own);
         }
     }
     if (sets.len != 0 || sets.failed) {
@@ -179,27 +182,51 @@ static void put_lists(struct buf *sql, const struct call *call, const struct sql
     buf_free(&pairs);
 }
 
-static void put_statement(struct buf *sql, const struct call *call, const struct conditions *c,
-                          struct slice periods)
+/* Appends a query for the totals and the lists. The baseline's has no goal, and no limit. */
+static void put_rows(struct buf *sql, const struct call *call, const struct conditions *c,
+                     bool is_baseline)
 {
-    bool filtered = if_given(c, ON_ORIGIN) || if_given(c, ON_PAGE) || if_given(c, ON_HOST) ||
-                    if_given(c, ON_ENDS);
+    bool by_goal = !is_baseline && if_given(c, ON_GOAL_PAGE) != nullptr;
+    bool filtered = by_goal || traffic_has_any(c, 0, FIRST_GOAL);
     const struct sql_scope scope = {
         traffic_visits_sql,
         SQL_VALUES(
             {"origin passes", "1", if_given(c, ON_ORIGIN)},
             {"page passes", "1", if_given(c, ON_PAGE)}, {"host passes", "1", if_given(c, ON_HOST)},
             {"ends pass", "1", if_given(c, ON_ENDS)}, {"passing views", .sql = passing_views(c)},
+            {"and meets the goal", .sql = by_goal ? " AND {{meets the goal}}" : ""},
+            {"goal page passes", .text = &c->on[ON_GOAL_PAGE]},
+            {"negated", .sql = c->negated[ON_GOAL_PAGE] ? "1" : "0"},
+            {"limit", .sql = is_baseline ? "{{no limit}}" : "wanted"},
+            {"masked", .sql = analysis_mask_function(call)},
             {"for filters", .sql = filtered ? "{{followers}}" : ""},
             {"row is kept", .sql = filtered ? "{{passes or follows}}" : "1"}),
         NULL};
 
+    sql_expand(sql, "{{for filters}}\n{{rows of the periods}}", &scope);
+    put_lists(sql, call, &scope);
+}
+
+static void put_statement(struct buf *sql, const struct call *call, const struct conditions *c,
+                          struct slice periods)
+{
+    bool has_baseline = call_input(call, "conversion")->number != 0;
+    struct buf rows = {}, baseline = {};
+    const struct sql_value *values =
+        SQL_VALUES({"rows", .text = &rows}, {"rows of the baseline", .text = &baseline},
+                   {"and the baseline", .sql = has_baseline ? "{{joined baseline}}" : ""},
+                   {"and baseline figures", .sql = has_baseline ? ", {{baseline figures}}" : ""});
+
+    put_rows(&rows, call, c, false);
+    if (has_baseline) {
+        put_rows(&baseline, call, c, true);
+    }
     buf_put_slice(sql, periods);
     buf_printf(sql, "\n'%s' AS zone_of_days,\n", zone_of_days(call_project(call)));
-    sql_expand(sql, "{{opening}}", &scope);
-    put_lists(sql, call, &scope);
-    buf_put_char(sql, '\n');
-    sql_expand(sql, "{{closing}}", &scope);
+    sql_expand(sql, "{{statement}}", &(struct sql_scope){traffic_visits_sql, values, NULL});
+    sql->failed |= rows.failed || baseline.failed;
+    buf_free(&rows);
+    buf_free(&baseline);
 }
 
 int traffic_visits_write(struct call *call, struct err *e)

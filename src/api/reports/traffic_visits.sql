@@ -4,8 +4,9 @@
 -- The WITH clause so far has the periods, and the days from `first_stored` to `last_stored` that may be read.
 -- One person in `share` has at least `least_level`. Visitors are counted with arrayUniq, which is faster than uniqExact.
 
--- name: opening
-toDateTime(earlier_day, zone) AS earlier_since{{for filters}}
+-- The server compares the row 'check' with what it knows of the days.
+-- name: statement
+toDateTime(earlier_day, zone) AS earlier_since
 SELECT list,
   if(k = 0, label(item), start_of(k - 1, if(list = 'current', first_day, earlier_day))) AS value,
   people * share AS visitors, amounts * share AS amount, visits * share AS session_count,
@@ -16,8 +17,25 @@ SELECT list,
   if(list = 'previous', earlier_last_day, last_day) AS last_date,
   if(list = 'previous' AND cut < earlier_until, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until,
   partial_days_of(value, first_date, last_date) AS partial_days,
-  has_shared_id, has_daily_ids, list_size
+  has_shared_id, has_daily_ids, list_size{{and baseline figures}}
 FROM (
+{{rows}}
+UNION ALL
+SELECT 'check', concat(toString(count()), ' ', toString(sum(stamp + rules))), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0
+FROM q_columns.visits_v1 WHERE day BETWEEN first_stored AND last_stored) AS counted
+{{and the baseline}}
+ORDER BY list != 'check', list, k, visitors DESC, amount DESC, item
+
+-- The baseline is the report without its goal, and has the divisors of the conversion rates.
+-- name: joined baseline
+LEFT ANY JOIN (SELECT list, item, k, people AS all_people, senders AS all_senders FROM ({{rows of the baseline}})) AS baseline
+  USING (list, item, k)
+-- name: baseline figures
+all_people * share AS all_visitors, all_senders * share AS all_persons
+-- name: no limit
+4294967295
+
+-- name: rows of the periods
   SELECT if(recent, 'current', 'previous') AS list, '' AS item, k, sum(people) AS people, sum(amounts) AS amounts,
     sum(visits) AS visits, sum(senders) AS senders, sum(sizes) AS sizes, sum(bounces) AS bounces,
     sum(durations) AS durations, max(has_shared_id) AS has_shared_id, max(has_daily_ids) AS has_daily_ids, 0 AS list_size
@@ -36,14 +54,7 @@ SELECT '{{list}}', toString(item), 0, people, amounts, visits, 0, 0, bounces, du
 FROM (
   SELECT *, count() OVER () AS list_size FROM ({{counts}} GROUP BY item HAVING item != '')
   ORDER BY people DESC, amounts DESC, item
-  LIMIT wanted)
-
--- The server compares this row with what it knows of the days.
--- name: closing
-UNION ALL
-SELECT 'check', concat(toString(count()), ' ', toString(sum(stamp + rules))), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0
-FROM q_columns.visits_v1 WHERE day BETWEEN first_stored AND last_stored)
-ORDER BY list != 'check', list, k, visitors DESC, amount DESC, item
+  LIMIT {{limit}})
 
 -- A visit counts in the period and the interval in which it starts.
 -- name: in the period
@@ -79,13 +90,13 @@ FROM (
   GROUP BY GROUPING SETS ({{sets}}))
 WHERE pair.1 != ''
 ORDER BY people DESC, amounts DESC, pair.2
-LIMIT wanted BY pair.1
+LIMIT {{limit}} BY pair.1
 
 -- name: list of views
 SELECT {{item}} AS item, count() AS amounts, arrayUniq(groupArray(who)) AS people,
   0 AS visits, 0 AS bounces, 0 AS durations
 FROM q_columns.visits_v1 ARRAY JOIN pages AS page, hosts AS site
-WHERE {{in the period}} AND {{origin passes}} AND {{ends pass}} AND {{page passes}} AND {{host passes}}
+WHERE {{in the period}} AND {{origin passes}} AND {{ends pass}} AND {{page passes}} AND {{host passes}}{{and meets the goal}}
 
 -- name: list of events
 SELECT {{item}} AS item, count() AS amounts,
@@ -97,7 +108,9 @@ WHERE {{in the period}} AND {{row is kept}}
 -- ---- Filters ----
 
 -- name: passes
-{{origin passes}} AND {{ends pass}} AND {{passing views}} > 0
+{{origin passes}} AND {{ends pass}} AND {{passing views}} > 0{{and meets the goal}}
+-- name: meets the goal
+arrayExists(page -> {{goal page passes}}, pages) != {{negated}}
 -- name: views by page
 arrayCount(page -> {{page passes}}, pages)
 -- name: views by host
@@ -112,7 +125,7 @@ arrayCount((page, site) -> {{page passes}} AND {{host passes}}, pages, hosts)
 -- name: row key
 intHash64(who + is_somebody) + session_key + toUInt32(start)
 -- name: followers
-,
+WITH
 (SELECT (groupArray(who), groupArray(session_key)) FROM q_columns.visits_v1 WHERE {{in both periods}} AND views = 0)
   AS viewless,
 (SELECT groupArrayIf(row_key, views = 0 AND if(by_id > 0, by_id = 2, by_time)) FROM (
