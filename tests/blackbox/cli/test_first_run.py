@@ -12,7 +12,8 @@ import pytest
 from conftest import BINARY, ROOT, free_port
 from waiting import HANG_SECONDS, wait_for
 
-COPIED = ("scripts/run", "scripts/demo", "scripts/lib.sh", "scripts/receipts.awk", "README.md", "LICENSE")
+COPIED = ("scripts/run", "scripts/demo", "scripts/lib.sh", "scripts/receipts.awk", "scripts/sample-visits.mjs",
+          "README.md", "LICENSE")
 INHERITED = {"PATH", "LD_PRELOAD", "TALLYMAN_ENGINE_LIBRARY"}
 OFFLINE = "echo 'npm error: no network'; exit 1"
 ENDLESS = "sleep 100000 & wait"
@@ -23,12 +24,11 @@ ONE_RECORD = """echo '{"stream":"log","record_key":"1","kind":"install","payload
 class Checkout:
     def __init__(self, path):
         self.path, self.shown, self.inherited = path, "", set(INHERITED)
-        for folder in ("scripts", "examples", "src", "build/bench"):
+        for folder in ("scripts", "examples", "src", "build"):
             (path / folder).mkdir(parents=True)
         for name in COPIED:
             shutil.copy(ROOT / name, path / name)
-        for name in ("tallyman", "bench/traffic"):
-            (path / "build" / name).symlink_to(pathlib.Path(BINARY).resolve().parent / name)
+        (path / "build/tallyman").symlink_to(pathlib.Path(BINARY).resolve())
         self.make("true")
         for name in ("setup", "engine", "sdk"):
             self.script(f"scripts/{name}", "true")
@@ -114,14 +114,15 @@ def test_the_first_run_is_short_and_its_link_and_commands_work(checkout, engine)
     report, records, receipt = (
         subprocess.check_output(line.split(), cwd=checkout.path, text=True, timeout=HANG_SECONDS)
         for line in lines if line.startswith("  build/tallyman "))
-    assert re.search(r"delivery.pending +30000" if engine == "0" else r": [1-9]\d* visitors", report), report
+    sent = re.search(r"(\d{5}) sample events", checkout.shown)[1]
+    assert re.search(rf"delivery.pending +{sent}\b" if engine == "0" else r": [1-9]\d* visitors", report), report
     assert '"source":"dpkg"' in records and '"object_id"' in receipt
     assert checkout.end(b"\x03") == 0 and "stopped cleanly" in checkout.shown
 
 
 def test_the_tour_ends_with_the_link_although_npm_fails(checkout):
     checkout.script("scripts/npm-install", OFFLINE)
-    checkout.script("build/bench/traffic", "true")
+    (checkout.path / "scripts/sample-visits.mjs").write_text("console.log(0)")
     checkout.start("demo", ENGINE="0", ONCE="1")
     assert checkout.end() == 0, checkout.shown
     assert checkout.shown.count("Skipped. Run make demo again") == 2
@@ -166,6 +167,7 @@ def test_a_processor_without_avx2_is_named_before_any_long_step(checkout):
     (checkout.path / "cpuinfo").write_text("flags : sse4_2 avx\n")
     checkout.download_engine(OFFLINE)
     checkout.script("scripts/setup", "echo installing")
+    (checkout.path / "scripts/sample-visits.mjs").write_text("console.log(0)")
     checkout.start(CPUINFO="cpuinfo", ONCE="1")
     assert checkout.end() == 0, checkout.shown
     assert "AVX2" in checkout.lines()[0] and "are queued" in checkout.shown

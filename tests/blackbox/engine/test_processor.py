@@ -30,8 +30,9 @@ def test_the_images_build_stops_unless_the_builder_has_chosen(workdir, machine, 
     (workdir / "cpuinfo").write_text(flags + "\n")
     (workdir / "uname").write_text(f"#!/bin/sh\necho Linux {name}\n")
     (workdir / "uname").chmod(0o755)
+    env = {"PATH": f"{workdir}:{os.environ['PATH']}", "CPUINFO": workdir / "cpuinfo", "ENGINE": engine}
     done = subprocess.run([ROOT / "packaging/check-processor"], capture_output=True, text=True, timeout=HANG_SECONDS,
-                          env={"PATH": f"{workdir}:{os.environ['PATH']}", "CPUINFO": workdir / "cpuinfo", "ENGINE": engine})
+                          env=env)
     if words is None:
         assert (done.returncode, done.stdout) == (0, "")
     else:
