@@ -17,8 +17,8 @@ try {
   await server.cli('wait');
   await signIn();
   await take('traffic', 'projects/demo', 876);
-  await take('console', 'projects/demo/trends', 760);
-  await take('funnel', 'projects/demo/funnels?step=$pageview&step=add to cart&step=begin checkout&step=purchase', 876);
+  await take('console', 'projects/demo/trends?event=purchase&count=sum&of=revenue&breakdown=$first_channel&interval=week', 876);
+  await take('funnel', 'projects/demo/funnels?step=$pageview&step=add to cart&step=begin checkout&step=purchase', 1010);
 } finally {
   await browser.close();
   await server.stop();

@@ -5,6 +5,7 @@
 #include "base/text.h"
 
 static constexpr size_t CODE_CHARS_MIN = 4;
+static constexpr size_t PIN_DIGITS_MAX = 8;
 static constexpr size_t PASSWORD_CHARS_MIN = 6;
 static constexpr size_t TOKEN_DIGITS_MIN = 6;
 static constexpr size_t TOKEN_CHARS_MIN = 8;
@@ -63,20 +64,19 @@ static struct slice field_stem(struct slice name)
     return name;
 }
 
-static bool names_password_field(struct slice name)
+static bool names_password_field(struct slice stem)
 {
-    name = field_stem(name);
-    return cut_any_ending(&name, WORDS("password", "passwort", "passwd", "pwd"));
+    return cut_any_ending(&stem, WORDS("password", "passwort", "passwd", "pwd", "passphrase",
+                                       "pass_phrase", "pass-phrase"));
 }
 
-/* As in pass, new_pass2 or user[pass], but not in bypass or season_pass. */
-static bool names_pass(struct slice name)
+/* For the word "pass": as in pass, new_pass2 or user[pass], but not in bypass or season_pass. */
+static bool names_login_field(struct slice stem, const char *word)
 {
-    name = field_stem(name);
-    if (!cut_ending(&name, "pass")) {
+    if (!cut_ending(&stem, word)) {
         return false;
     }
-    name = field_stem(name);
+    struct slice name = field_stem(stem);
     return name.len == 0 || cut_any_ending(&name, WORDS("user", "login", "account", "admin", "db"));
 }
 
@@ -113,7 +113,7 @@ static struct slice without_bracket(struct slice name)
 
 enum secret_kind secret_kind_of(struct slice name)
 {
-    if (name.len < strlen("key")) {
+    if (name.len < strlen("pw")) {
         return SECRET_NONE;
     }
     name = without_bracket(name);
@@ -123,13 +123,17 @@ enum secret_kind secret_kind_of(struct slice name)
     if (cut_any_ending(&name, WORDS("token", "token_hash", "secret", "jwt"))) {
         return SECRET_TOKEN;
     }
-    if (mentions_password(name)) {
-        return names_password_field(name) ? SECRET_PASSWORD : SECRET_ABOUT_PASSWORD;
+    const struct slice stem = field_stem(name);
+    if (names_password_field(stem)) {
+        return SECRET_PASSWORD;
     }
-    if (names_pass(name)) {
+    if (mentions_password(name)) {
+        return SECRET_ABOUT_PASSWORD;
+    }
+    if (names_login_field(stem, "pass") || names_login_field(stem, "pw")) {
         return SECRET_PASSWORD_OR_TICKET;
     }
-    if (names_one_time_password(name)) {
+    if (names_one_time_password(name) || names_login_field(stem, "pin")) {
         return SECRET_ONE_TIME_PASSWORD;
     }
     if (cut_any_ending(&name, WORDS("signature", "sig"))) {
@@ -268,10 +272,19 @@ bool secret_is_value(enum secret_kind kind, struct slice name, struct slice valu
     case SECRET_ABOUT_PASSWORD:
         return s.count[SMALL] + s.count[SEPARATOR] < s.length && !is_flag(value);
     case SECRET_PASSWORD_OR_TICKET:
+        /* `pw` names no ticket, but a short value can be a page's width. */
+        if (names_login_field(field_stem(name), "pw")) {
+            return s.length >= PASSWORD_CHARS_MIN && !is_flag(value);
+        }
         return s.length >= PASSWORD_CHARS_MIN &&
                (s.has_symbol || s.has_odd_number ||
                 (s.count[CAPITAL] > 1 && s.count[SMALL] > 0 && is_jumble(&s)));
     case SECRET_ONE_TIME_PASSWORD:
+        /* `pin` also names a place on a map, or a picture by its long ID. */
+        if (names_login_field(field_stem(name), "pin")) {
+            return s.count[DIGIT] == s.length && s.length >= CODE_CHARS_MIN &&
+                   s.length <= PIN_DIGITS_MAX;
+        }
         return s.length >= CODE_CHARS_MIN && (s.count[DIGIT] > 1 || is_jumble(&s) || looks_random);
     case SECRET_TOKEN:
         return s.length >= TOKEN_CHARS_MIN || is_token_of_digits(&s);

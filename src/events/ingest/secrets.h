@@ -10,8 +10,8 @@ enum secret_kind : unsigned char {
     SECRET_NONE,
     SECRET_PASSWORD,
     SECRET_ABOUT_PASSWORD,     /* such as password_reset or passwordInput */
-    SECRET_PASSWORD_OR_TICKET, /* `pass` */
-    SECRET_ONE_TIME_PASSWORD,
+    SECRET_PASSWORD_OR_TICKET, /* `pass`, and `pw` */
+    SECRET_ONE_TIME_PASSWORD,  /* also `pin` */
     SECRET_TOKEN,
     SECRET_TOKEN_OR_WORD, /* `token` also names a currency or a state */
     SECRET_SIGNATURE,

@@ -30,11 +30,23 @@ ONCE_STORED = [
         "token", "reset_token", "verification_code", "confirmation_code", "reset_code", "resetCode",
         "u[verification_code]", "verify_code", "sms_code", "mfa_code", "2fa_code")),
     "/?activation_code=<A7K2M9Q4X1>", "/?access_code=<A7K2M9Q4X1>", f"/?token[]=<{TOKEN}>", f"/?token%5B%5D=<{TOKEN}>",
-    "/?token=<4829137>"]
+    "/?token=<4829137>",
+    *(f"/?{name}=<{value}>&a=1" for name in ("passphrase", "pass_phrase", "wifiPassphrase", "user%5Bpassphrase%5D")
+      for value in ("correct+horse+battery", "abc")),
+    *(f"/?{name}=<{value}>&a=1" for name in ("pw", "PW", "pw2", "new_pw", "user[pw]")
+      for value in ("hunter2", "sunshine")),
+    *(f"/?{name}=<{value}>&a=1" for name in ("pin", "PIN", "login_pin", "user%5Bpin%5D", "pin_confirm")
+      for value in ("4821", "48213907")),
+    "/?next=%2F%3Fpin%3D<4821>%26pw%3D<hunter2>"]
+# The nearest honest values of those names.
+KEPT = ["/?pin=1", "/?pin=482", "/?pin=true", "/?pin=GPIO17", "/?pin=52.5200,13.4050", "/?pin=99360735500167749",
+        "/?pin=14-21-103-030", "/?spin=4821", "/?map_pin=4821", "/?pin_id=4821", "/?pincode=560001", "/?pw=1280",
+        "/?pw=1", "/?pw=reset", "/?kpw=hunter2", "/?pwa=standalone"]
 # These are no secrets, but only a guess could tell them from one.
 LOST = ["/?reset_password=<success>", "/?sortKey=<BLACKFRIDAY2026SALE>", "/?code=<BLACKFRIDAY2026SALEFORALL>",
-        "/?page_token=<100000>", "/?barcode=<0012345678905123>"]
-URLS = [*ONCE_STORED, *LOST, *(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
+        "/?page_token=<100000>", "/?barcode=<0012345678905123>", "/?pin=<560001>", "/?pw=<forgot>"]
+URLS = [*ONCE_STORED, *KEPT, *LOST, "/?pw=changed", "/?show_passphrase=1", "/?passphrase_length=24",
+        *(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
         *(f"/?{name}={value}" for name in ("code", "promoCode", "order[coupon_code]") for value in (
             "BLACKFRIDAY2026SALE", "XK7Q2M9PLW4ZT8RV", "BLACKFRIDAY2026SALEFORAL", "482913", "4006381333931")),
         "https://shop.example:8443/sale/@spring?passengers=1200&hotpot=large&code=SPRINGSALE2026ALL",
@@ -112,7 +124,7 @@ def test_the_guide_finds_the_secrets_that_were_once_stored_and_no_coupon(server)
     guide = (ROOT / "docs/guides/mutations.md").read_text()
     statement = guide.partition(">secrets.jsonl <<'END'\n")[2].partition("\nEND")[0]
     harmless = ["/?code=BLACKFRIDAY2026SALE", "/?sortKey=createdAtDescending", "/?code=482913", "/?token=48291",
-                "/?preset_code=4829", *map(masked, ONCE_STORED)]
+                "/?preset_code=4829", *KEPT, *map(masked, ONCE_STORED)]
     client = Client(server)
     client.capture_all([{"event": "e", "distinct_id": url, "properties": {"url": as_sent(url)}}
                         for url in ONCE_STORED + harmless])

@@ -1,5 +1,6 @@
 """scripts/run on a terminal, in a copy of the checkout that has the built programs and stand-ins for the downloads."""
 import contextlib
+import json
 import os
 import pathlib
 import pty
@@ -116,6 +117,11 @@ def test_the_first_run_is_short_and_its_link_and_commands_work(checkout, engine)
         for line in lines if line.startswith("  build/tallyman "))
     sent = re.search(r"(\d{5}) sample events", checkout.shown)[1]
     assert re.search(rf"delivery.pending +{sent}\b" if engine == "0" else r": [1-9]\d* visitors", report), report
+    if engine == "1":
+        traffic = json.loads(subprocess.check_output("build/tallyman analyze traffic demo --days 30 --json".split(),
+                                                     cwd=checkout.path, timeout=HANG_SECONDS))
+        growth = [traffic["current"][name] / traffic["previous"][name] for name in ("visitors", "sessions", "views")]
+        assert 1.1 < min(growth) and max(growth) < min(growth) + 0.2, "the sample's story is consistent"
     assert '"source":"dpkg"' in records and '"object_id"' in receipt
     assert checkout.end(b"\x03") == 0 and "stopped cleanly" in checkout.shown
 
