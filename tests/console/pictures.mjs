@@ -17,7 +17,7 @@ try {
   await server.cli('wait');
   await signIn();
   await take('traffic', 'projects/demo', 876);
-  await take('console', 'projects/demo/trends?event=purchase&count=sum&of=revenue&breakdown=$first_channel&interval=week', 876);
+  await take('console', 'projects/demo/trends?event=purchase&count=sum&of=revenue&breakdown=$first_channel&interval=week', 1100);
   await take('funnel', 'projects/demo/funnels?step=$pageview&step=add to cart&step=begin checkout&step=purchase', 1010);
 } finally {
   await browser.close();
