@@ -102,6 +102,10 @@ void call_page_end(struct call *call);
 /* Return this from prepare to run SQL on the project's events, within the query limits. The later
  * phases find {"meta","data","rows","delivery"} in call->scratch. */
 int call_query(struct call *call, struct slice sql, struct err *e) MUST_CHECK;
+/* The same for a statement on the events that happened at the Unix time `since_s` or later. It
+ * continues a WITH clause that defines `earliest_day`, for {{arrived in time}} of derived.sql. */
+int call_query_since(struct call *call, struct slice sql, int64_t since_s,
+                     struct err *e) MUST_CHECK;
 /* Event loop: continues after CALL_PENDING, or fails the call if code is an error. */
 void call_resume(struct call *call, int code, const struct err *e);
 

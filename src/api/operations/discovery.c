@@ -5,12 +5,15 @@
 #include "api/api.h"
 #include "base/sql_file.h"
 #include "events/clickhouse/statement.h"
+#include "events/schema/derived.h"
+#include "os/os.h"
 #include "json/field.h"
 
 SQL_FILE(discovery_sql, "src/api/operations/discovery.sql");
 
 #define PROPERTIES_MAX "500"
 #define SAMPLE_PER_DAY "100"
+#define DAY_S          86400
 
 /* The first match wins. Without a table, an entry applies to every view. */
 static const struct {
@@ -125,30 +128,37 @@ static int send_schema(struct call *call, struct err *e)
     return 0;
 }
 
+static bool lists_only_names(const struct call *call)
+{
+    return call_input(call, "names_only")->number != 0;
+}
+
 static int query_catalog(struct call *call, struct err *e)
 {
     struct buf sql = {0};
+    int64_t days = call_input(call, "days")->number;
+    /* A day more, because ClickHouse's clock may be behind. */
+    int64_t since_s = (int64_t)(os_clock_real_ms() / 1000) - (days + 1) * DAY_S;
 
-    buf_printf(&sql, "WITH %lld AS days, %lld AS skipped, %lld AS wanted, ",
-               (long long)call_input(call, "days")->number,
+    buf_printf(&sql, "%lld AS days, %lld AS skipped, %lld AS wanted, ", (long long)days,
                (long long)call_input(call, "after")->number,
                (long long)call_input(call, "limit")->number);
     statement_put_string(&sql, call_input(call, "search")->text);
-    sql_expand(&sql, " AS search,\n{{catalog}}",
+    buf_put_cstr(&sql, " AS search,\n");
+    sql_expand(&sql, lists_only_names(call) ? "{{catalog of names}}" : "{{catalog}}",
                &(struct sql_scope){discovery_sql,
                                    SQL_VALUES({"properties max", .sql = PROPERTIES_MAX},
                                               {"sample per day", .sql = SAMPLE_PER_DAY}),
-                                   NULL});
+                                   &derived_from_json});
     struct slice text = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
     buf_free(&sql);
-    return text.ptr != NULL ? call_query(call, text, e)
+    return text.ptr != NULL ? call_query_since(call, text, since_s, e)
                             : err_set(e, ERR_NO_MEMORY, "out of memory for the query");
 }
 
 static int send_catalog(struct call *call, struct err *e)
 {
-    static const char *const names[] = {"name",      "count",      "first_seen",
-                                        "last_seen", "properties", "group_types"};
+    static const char *const names[] = {"name", "count", "first_seen", "last_seen"};
     struct slice result = buf_slice(&call->scratch), row = SLICE("{}");
     struct json_iter rows = json_iter_array(member(result, "data"));
     int64_t rank = call_input(call, "after")->number;
@@ -161,6 +171,10 @@ static int send_catalog(struct call *call, struct err *e)
         jw_object(call->out, NULL);
         for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
             jw_raw(call->out, names[i], member(row, names[i]));
+        }
+        if (!lists_only_names(call)) {
+            jw_raw(call->out, "properties", member(row, "properties"));
+            jw_raw(call->out, "group_types", member(row, "group_types"));
         }
         if (json_field_is(row, "name", "")) {
             jw_raw(call->out, "type", member(row, "type"));
@@ -192,6 +206,9 @@ static const struct field catalog_input[] = {
                 .fallback = "30"),
     QUERY_FIELD(TEXT, "search", "Only names that contain this text, in any case", .max = 1024,
                 .optional = true),
+    QUERY_FIELD(BOOL, "names_only",
+                "Leave out properties and group types, which take most of the time",
+                .optional = true),
     QUERY_FIELD(INT, "limit", "Maximum number of names", .min = 1, .max = 1000, .fallback = "1000"),
     QUERY_FIELD(ID, "after", "The previous response's next_after", .max = INT32_MAX,
                 .optional = true),
@@ -209,8 +226,9 @@ static const struct field event[] = {
     FIELD(OBJECTS, "properties",
           "The " PROPERTIES_MAX " most common in a sample of " SAMPLE_PER_DAY
           " events per day and the newest ones",
-          .members = property),
-    FIELD(TEXTS, "group_types", "The keys of $groups in that sample. Reports take $groups.TYPE"),
+          .members = property, .optional = true),
+    FIELD(TEXTS, "group_types", "The keys of $groups in that sample. Reports take $groups.TYPE",
+          .optional = true),
     {0}};
 static const struct field catalog_output[] = {
     FIELD(OBJECTS, "events", "The most frequent names first", .members = event),

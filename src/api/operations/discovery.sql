@@ -2,9 +2,9 @@
 -- goes on. Parsing JSON is the slow part, so only their properties are read, from a sample of each day
 -- and of the events that arrived last.
 
--- This continues a WITH clause that defines days, skipped, wanted and search.
+-- This continues a WITH clause that defines earliest_day, days, skipped, wanted and search.
 -- name: catalog
-recent AS (SELECT event_id, event, type, timestamp, properties FROM events WHERE timestamp >= now64() - toIntervalDay(days)),
+{{recent events}},
 (SELECT groupArray((event, n, first, last, last_id)) FROM ({{chosen names}})) AS chosen,
 totals AS (
   SELECT t.1 AS event, t.2 AS n, t.3 AS first, t.4 AS last
@@ -22,15 +22,30 @@ listed AS (
     arraySort(groupArrayIf(key, is_group)) AS group_types
   FROM ({{frequent properties}})
   GROUP BY event)
-SELECT if(startsWith(event, char(0)), '', event) AS name,
-  if(name = '', substring(event, 2), '') AS type,
-  n AS count,
-  concat(replaceOne(toString(first), ' ', 'T'), 'Z') AS first_seen,
-  concat(replaceOne(toString(last), ' ', 'T'), 'Z') AS last_seen,
+SELECT {{columns of a name}},
   CAST(pairs, 'Array(Tuple(name String, type String))') AS properties, group_types,
   toUInt32(length(chosen)) AS found
 FROM totals LEFT JOIN listed USING event
 ORDER BY n DESC, name, type
+
+-- name: catalog of names
+{{recent events}}
+SELECT {{columns of a name}}, toUInt32(count() OVER ()) AS found
+FROM ({{chosen names}})
+ORDER BY n DESC, name, type
+LIMIT wanted
+
+-- name: recent events
+recent AS (
+  SELECT event_id, event, type, timestamp, properties FROM events
+  WHERE {{arrived in time}} AND timestamp >= now64() - toIntervalDay(days))
+
+-- name: columns of a name
+if(startsWith(event, char(0)), '', event) AS name,
+  if(name = '', substring(event, 2), '') AS type,
+  n AS count,
+  concat(replaceOne(toString(first), ' ', 'T'), 'Z') AS first_seen,
+  concat(replaceOne(toString(last), ' ', 'T'), 'Z') AS last_seen
 
 -- An event without a name is labelled with a NUL, which no name has, and its type.
 -- name: label

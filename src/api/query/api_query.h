@@ -31,7 +31,8 @@ enum manage_query_format {
 
 enum { REPORT_MANY_PARTS = 1, REPORT_NO_PAUSES = 2, REPORT_VARIANTS = 4 };
 
-/* A report's SQL continues a WITH clause that defines `share`, `links`, `zone` and `parts`. */
+/* A report's SQL continues a WITH clause that defines `share`, `earliest_day`, `links`, `zone` and
+ * `parts`. */
 struct query_report {
     /* With exclusions, these define `parts` from `all_parts`, the second for single events. */
     struct slice kept_parts, kept_events;
@@ -58,9 +59,10 @@ struct report_plan {
     enum report_source source;
     unsigned share;        /* one in this many persons is counted */
     int64_t as_of_ms;      /* if the result is approximate: the Unix time up to which it counts */
+    int64_t earliest_day;  /* as in struct session_source */
     bool is_reduced;       /* to a smaller sample, after a limit was met */
     bool uses_system_zone; /* instead of ClickHouse's built-in rules for the report's zone */
-    bool is_small;         /* the project has few events in the session table */
+    bool is_small;         /* the period has few events in the session table */
     bool parses_json;      /* events_v2 has no property columns */
     bool on_shards;        /* which must select a sample themselves, or they would send all parts */
 };
@@ -74,6 +76,9 @@ struct query_request {
     /* A report sets both, and they must stay valid until the call ends. */
     const struct query_report *report;
     struct report_plan *plan;
+    /* If set, the SQL continues a WITH clause that defines `earliest_day` for the events that
+     * happened at this Unix time or later. */
+    const int64_t *since_s;
     struct slice parameters; /* param_NAME=VALUE pairs and session_timezone, as in a URL */
     enum manage_query_format format;
     const struct input *max_age; /* of a report; if it is given, a viewer shares the response */
@@ -124,6 +129,8 @@ struct manage_query {
     void *encode_ctx;
     const struct query_report *report;
     struct report_plan *plan;
+    bool has_since;
+    int64_t since_s; /* as in query_request */
     struct buf sql, parameters;
     struct manage_delivery delivery;
     struct buf body;    /* of the engine's answer */

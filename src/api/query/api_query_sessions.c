@@ -75,10 +75,28 @@ static bool run_on_sessions(struct manage_query *q)
     return done;
 }
 
+static void run_since(struct manage_query *q)
+{
+    const struct session_period period = {
+        .project = q->project, .since_s = q->since_s, .until_s = SESSION_TIME_MAX};
+    struct session_source source;
+    struct buf sql = {0};
+
+    session_table_read(manage_query_table(q), &period, &q->m->cancel, &source);
+    buf_printf(&sql, "WITH toDate(%lld) AS earliest_day, ", (long long)source.earliest_day);
+    buf_put_slice(&sql, buf_slice(&q->sql));
+    buf_free(&source.sql);
+    buf_free(&q->sql);
+    q->sql = sql;
+    manage_query_execute(q);
+}
+
 void manage_query_choose(struct manage_query *q)
 {
     if (q->report != NULL) {
         manage_query_run_report(q);
+    } else if (q->has_since) {
+        run_since(q);
     } else if (!run_on_sessions(q)) {
         manage_query_execute(q);
     }

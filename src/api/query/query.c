@@ -631,6 +631,8 @@ int manage_query_submit(struct call *call, const struct query_request *request, 
                                .format = request->format,
                                .report = request->report,
                                .plan = request->plan,
+                               .has_since = request->since_s != NULL,
+                               .since_s = request->since_s != NULL ? *request->since_s : 0,
                                .raw_format = request->raw_format,
                                .encode = request->encode,
                                .encode_ctx = request->encode_ctx};
@@ -646,6 +648,11 @@ int manage_query_submit(struct call *call, const struct query_request *request, 
 int call_query(struct call *call, struct slice sql, struct err *e)
 {
     return manage_query_submit(call, &(struct query_request){.sql = sql}, e);
+}
+
+int call_query_since(struct call *call, struct slice sql, int64_t since_s, struct err *e)
+{
+    return manage_query_submit(call, &(struct query_request){.sql = sql, .since_s = &since_s}, e);
 }
 
 static int start_query(struct call *call, struct err *e)

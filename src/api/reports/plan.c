@@ -41,7 +41,7 @@ void query_report_put(struct buf *sql, const struct query_report *report,
     bool source_samples = sampled && plan->on_shards && source != NULL && source->reads_table;
     bool on_events = source == NULL && report->on_events.len != 0;
     struct slice kept =
-        source != NULL && source->stored != 0 ? report->kept_parts : report->kept_events;
+        source != NULL && source->reads_table ? report->kept_parts : report->kept_events;
     struct buf columns = {0};
     char share[16], period[128];
     /* A view is quicker to plan below a long statement. */
@@ -54,7 +54,10 @@ void query_report_put(struct buf *sql, const struct query_report *report,
         NULL,
         SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
                    {"near the period", .sql = period},
-                   {"and is wanted", .sql = source_samples ? " AND " MAY_BE_SAMPLED : ""},
+                   {"earliest day number", .sql = NUMBER_TEXT(plan->earliest_day)},
+                   /* ClickHouse loses a condition on the key that stands behind an ARRAY JOIN. */
+                   {"and is wanted",
+                    .sql = source_samples ? " AND " MAY_BE_SAMPLED : " AND {{near the period}}"},
                    {"source", .sql = source != NULL ? source->sql.ptr : "{{event parts}}"}),
         source != NULL ? &view : &derived_from_one_parse};
 
@@ -152,6 +155,7 @@ static struct report_plan exact_plan(const struct manage_query *q, struct source
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(manage_query_table(q), &period, &q->m->cancel, parts);
     return (struct report_plan){.source = choose_source(report, parts),
+                                .earliest_day = parts->earliest_day,
                                 .share = choose_share(parts, period.events_max * parts->threads),
                                 .uses_system_zone = system_has_newer_zone(q),
                                 .is_small = parts->stored < SAMPLE_EVENTS_MIN,
@@ -249,6 +253,7 @@ static bool next_source(struct manage_query *q, struct session_source *parts)
     bool stands = manage_query_stands(q, parts);
 
     if (!stands && session_table_read_again(manage_query_table(q), parts)) {
+        q->plan->earliest_day = parts->earliest_day;
         return true;
     }
     if (q->code == 0 || manage_query_lacks_grant(q)) {

@@ -43,7 +43,8 @@
 #ifndef ENGINE_ENGINE_PROTOCOL_H
 #define ENGINE_ENGINE_PROTOCOL_H
 
-#define ENGINE_USER "owner"
+#define ENGINE_USER        "owner"
+#define ENGINE_START_MACRO "start" /* its value is random for each start */
 
 #define ENGINE_PROJECT_HEADER "x-tallyman-project" /* [a-z0-9_-]{1,64} */
 #define ENGINE_TIME_HEADER    "x-tallyman-time-ms"

@@ -21,6 +21,7 @@
 
 #include "base/buf.h"
 #include "base/log.h"
+#include "events/engine/engine_protocol.h"
 #include "events/engine/library.h"
 #include "events/schema/events_schema.h"
 #include "events/schema/views.h"
@@ -32,6 +33,7 @@
 static const char config_xml[] =
     "<clickhouse>\n"
     "<users_config>../users.xml</users_config>\n"
+    "<macros><" ENGINE_START_MACRO ">%016llx</" ENGINE_START_MACRO "></macros>\n"
     "%s"
     /* Otherwise every other process in the cgroup would count against the engine's limit. */
     "<memory_worker_use_cgroup>0</memory_worker_use_cgroup>\n"
@@ -263,14 +265,19 @@ int files_write_config(const char *dir, const struct budget *budget, const char 
                        struct err *e)
 {
     struct buf text = {0}, limits = {0};
+    unsigned long long start;
+    int r = os_random(&start, sizeof start);
 
+    if (r != 0) {
+        return err_os(e, r, "draw random bytes for", "config.xml");
+    }
     put_budget(&limits, dir, budget);
-    buf_printf(&text, config_xml, limits.failed ? "" : limits.ptr,
+    buf_printf(&text, config_xml, start, limits.failed ? "" : limits.ptr,
                (unsigned long long)part_bytes_max(dir), replaced_part_seconds(), extra);
     text.failed |= limits.failed;
     buf_free(&limits);
-    int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the configuration")
-                        : write_generated(dir, "config.xml", buf_slice(&text), e);
+    r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the configuration")
+                    : write_generated(dir, "config.xml", buf_slice(&text), e);
     buf_free(&text);
     return r;
 }

@@ -4,12 +4,19 @@
 
 #include "base/sql_file.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/engine/engine_protocol.h"
 #include "events/schema/property_schema.h"
 #include "events/table/query_table.h"
 #include "store/projects/control.h"
 
 /* An SQL condition for the rows that are not in the cold tier. */
 #define LOCAL_ROWS(embedded) ((embedded) ? "_disk_name != 'cold'" : "1")
+
+/* Identifies the sequence from which the embedded engine's events_v2 takes its block numbers. A
+ * start continues after the highest number in use, so it can repeat those of removed parts. */
+#define BLOCK_NUMBERING                                                                    \
+    "cityHash64(getMacro('" ENGINE_START_MACRO "'), (SELECT any(uuid) FROM system.tables " \
+    "WHERE database = '" EVENTS_DATABASE "' AND name = '" EVENTS_TABLE "')) DIV 4 + 1"
 
 #define COPY_SETTINGS(within_partitions)                                               \
     READ_SETTINGS ", max_block_size = 8192, min_insert_block_size_bytes = 100000000, " \
@@ -30,6 +37,7 @@ struct signs {
     bool known, mutating;
     bool sorted;             /* the layout of the table that they are about */
     uint64_t last_block;     /* of the inserts; 0 on an external server */
+    uint64_t numbering;      /* BLOCK_NUMBERING, when that was read; 0 on an external server */
     uint64_t rows, mutation; /* the latest one that has finished */
     uint64_t inserted;       /* of struct events_table, at that time */
 };

@@ -86,9 +86,10 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
                                     SQL_VALUES({"own mutation", .sql = OWN_MUTATION_TEXT}))) {
         listed = t->replicated || !script_allow(s, CODE_ACCESS_DENIED);
     }
+    const char *numbering = s->target->embedded ? BLOCK_NUMBERING : "0";
     /* An external server may not offer the table function. */
-    if (!listed && !query_table_send(s, "{{signs}}", NULL) && !s->unreachable &&
-        s->hold == HOLD_NONE) {
+    if (!listed && !query_table_send(s, "{{signs}}", SQL_VALUES({"numbering", .sql = numbering})) &&
+        !s->unreachable && s->hold == HOLD_NONE) {
         script_recover(s);
         (void)query_table_send(s, "SELECT count() AS rows FROM " TABLE_NAME "{{reading}}", NULL);
     }
@@ -103,6 +104,7 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
     if (!s->failed) {
         signs->known = true;
         signs->last_block = s->target->embedded ? (uint64_t)script_column(s, "last_block") : 0;
+        signs->numbering = (uint64_t)script_column(s, "numbering");
         signs->rows = (uint64_t)script_column(s, "rows");
         signs->mutation = finished ? mutation : signs->mutation;
         signs->inserted = t->events.inserted;

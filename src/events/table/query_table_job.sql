@@ -61,7 +61,7 @@ WHERE database = 'tallyman' AND name = 'events_by_time' AND startsWith(engine, '
 -- name: signs
 WITH splitByChar('_', part_name) AS name, toUInt64OrZero(name[5]) AS mutation
 SELECT sum(rows_in_granule) AS rows, max(toUInt64OrZero(name[3])) AS last_block, max(mutation) AS latest,
-  toUInt8(min(greatest(mutation, toUInt64OrZero(name[2]))) < latest) AS mutating
+  toUInt8(min(greatest(mutation, toUInt64OrZero(name[2]))) < latest) AS mutating, {{numbering}} AS numbering
 FROM mergeTreeIndex('{{database}}', 'events_v2')
 {{reading}}
 

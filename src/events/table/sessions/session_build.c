@@ -51,6 +51,7 @@ static void insert(struct build *b, const char *sql, const char *range, const st
         run(b, sql,
             SQL_VALUES({"version", .sql = b->version}, {"checked", .sql = b->checked},
                        {"block", .sql = NUMBER_TEXT(t->signs.last_block)}, {"range", .sql = range},
+                       {"numbering", .sql = NUMBER_TEXT(t->signs.numbering)},
                        {"slice starts", "", starts}));
         script_unlock(&t->copying);
     }
@@ -226,6 +227,9 @@ static enum update update_project(struct script *s, const char *project, const s
         number_text(b.plan.until, (int64_t)until_ms);
         save_state(&b, "0");
         update = until_ms > table_of(s)->sessions.round_ms ? EXTENDED_PAST_ROUND : EXTENDED;
+    } else if (extend && !s->failed && strcmp(b.plan.last_version, "0") != 0 &&
+               b.plan.numbering != table_of(s)->signs.numbering) {
+        save_state(&b, "0");
     }
     buf_free(&b.plan.project);
     return s->failed ? UNCHANGED : update;
@@ -242,6 +246,7 @@ static bool next_project(struct script *s, const char *sql, const struct buf *sc
         SQL_VALUES({"rows min", .sql = NUMBER_TEXT(rows_min())},
                    {"local", .sql = LOCAL_ROWS(s->target->embedded)},
                    {"block", .sql = NUMBER_TEXT(table_of(s)->sessions.done_block)},
+                   {"numbering", .sql = NUMBER_TEXT(table_of(s)->signs.numbering)},
                    {"scope", "1", scope}));
     buf_free(&b.plan.project);
     /* Only rows inserted by hand can have a longer name. They are passed over. */

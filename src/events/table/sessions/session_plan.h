@@ -20,10 +20,12 @@ struct session_plan {
     char slices[STALE_SLICES_MAX * 3 * 8 + 1];
     bool lacks_condition_cache;
     bool intact, needs_repair, incomplete; /* the last: some events of the period have no parts */
-    uint64_t events, parts, threads;
+    uint64_t events, parts, threads;       /* the events are those of the period */
+    uint64_t numbering;                    /* of the state's block, as in struct signs */
+    int64_t first_arrival;                 /* as in the statement `plan` */
 };
 
-/* `period` may be NULL. Parts that meet `unwanted`, unless it is NULL, count as out of date. */
+/* A NULL `period` is all time. Parts that meet `unwanted`, unless it is NULL, count as out of date. */
 void session_plan_read(struct script *s, struct session_plan *plan, const char *project,
                        const struct session_period *period, const struct buf *unwanted);
 /* Appends ",START" for each stale slice, in milliseconds since 1970. */

@@ -1,5 +1,6 @@
 /* Reading the session table: which of its rows are up to date, and which events have none. */
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "base/hash.h"
 #include "events/schema/views.h"
@@ -13,6 +14,7 @@ SQL_FILE(session_table_sql, "src/events/table/sessions/session_table.sql");
 #define WAKE_MS        100u
 #define READINGS_MAX   3u
 #define POLL_MS        10
+#define DAY_S          86400
 #define TEXT_OF(macro) QUOTED(macro)
 #define QUOTED(text)   #text
 
@@ -106,9 +108,13 @@ void session_plan_put(struct buf *out, const struct session_plan *plan, const ch
 static bool send_for_period(struct script *s, const struct session_plan *plan, const char *sql,
                             const struct session_period *period, struct sql_value more)
 {
+    /* An external server has no numbering, so none of its states has the present one. */
+    const char *numbering = s->target->embedded ? "(SELECT " BLOCK_NUMBERING ")" : "1";
+
     session_plan_put(&s->sql, plan, sql,
                      SQL_VALUES({"since", .sql = NUMBER_TEXT(period->since_s)},
                                 {"before", .sql = NUMBER_TEXT(period->until_s)},
+                                {"present numbering", .sql = numbering},
                                 {"local", .sql = LOCAL_ROWS(s->target->embedded)}, more));
     return script_send(s);
 }
@@ -125,13 +131,13 @@ static void read_stale(struct script *s, char *list, size_t size)
 void session_plan_read(struct script *s, struct session_plan *plan, const char *project,
                        const struct session_period *period, const struct buf *unwanted)
 {
-    const struct session_period none = {0};
+    const struct session_period all = {.since_s = SESSION_TIME_MIN, .until_s = SESSION_TIME_MAX};
 
     buf_free(&plan->project);
     *plan =
         (struct session_plan){.lacks_condition_cache = table_of(s)->sessions.lacks_condition_cache};
     statement_put_string(&plan->project, slice_cstr(project));
-    if (!send_for_period(s, plan, "{{plan}}", period != NULL ? period : &none,
+    if (!send_for_period(s, plan, "{{plan}}", period != NULL ? period : &all,
                          (struct sql_value){"unwanted", "0", unwanted})) {
         return;
     }
@@ -142,10 +148,12 @@ void session_plan_read(struct script *s, struct session_plan *plan, const char *
     plan->needs_repair = script_column(s, "needs_repair") != 0;
     plan->incomplete = script_column(s, "incomplete") != 0;
     plan->events = (uint64_t)script_column(s, "event_total");
+    plan->first_arrival = script_column(s, "first_arrival");
+    plan->numbering = (uint64_t)script_column(s, "numbering");
     plan->parts = (uint64_t)script_column(s, "parts_before");
     plan->threads = (uint64_t)script_column(s, "threads");
     if (plan->hours[0] != '\0' && plan->intact && unwanted == NULL &&
-        send_for_period(s, plan, "{{stale slices}}", &none, (struct sql_value){0})) {
+        send_for_period(s, plan, "{{stale slices}}", &all, (struct sql_value){0})) {
         read_stale(s, plan->slices, sizeof plan->slices);
     }
 }
@@ -180,6 +188,7 @@ struct reading {
     struct script s;
     struct session_plan plan; /* of the last one */
     struct buf stale;
+    int64_t earliest_day;
     bool usable, stored, incomplete, replicated;
 };
 
@@ -225,6 +234,7 @@ static void read_shard(struct reading *r, const struct session_period *period,
     session_plan_read(s, &r->plan, period->project, period, NULL);
     out->threads = shard <= 1 ? r->plan.threads : out->threads;
     out->stored += r->plan.events;
+    r->earliest_day = MIN(r->earliest_day, r->plan.first_arrival);
     if (!s->failed && !r->plan.intact) {
         t->sessions.doubted = true;
         job_wake(JOB_QUERY_TABLE);
@@ -290,6 +300,7 @@ void session_table_read(struct query_table *t, const struct session_period *peri
                               .cancel = cancel,
                               .timeout_ms = PLAN_MS,
                               .skip_table_check = true},
+                        .earliest_day = period->since_s / DAY_S,
                         .usable = true};
     out->deletions = count_deletions(t, period->project);
     out->views_have_ids = period->checks_views;
@@ -311,6 +322,8 @@ void session_table_read(struct query_table *t, const struct session_period *peri
         put_source(&out->sql, &r, true);
     }
     out->reads_table = out->sql.len != 0;
+    /* A plan that has met a deletion may have missed the earliest part. */
+    out->earliest_day = out->reads_table && session_table_held(t, out) ? MAX(r.earliest_day, 0) : 0;
     if (!out->reads_table) {
         put_source(&out->sql, &r, false);
     }

@@ -14,7 +14,7 @@ struct session_period {
     int64_t since_s, until_s;
     /* How many events of a part count, from type, names and part_size. NULL: no estimate. */
     const struct buf *matches;
-    uint64_t events_max; /* for each thread of a query; a smaller project needs no estimate */
+    uint64_t events_max; /* for each thread of a query; a smaller period needs no estimate */
     bool checks_views;   /* for views_have_ids */
 };
 
@@ -24,8 +24,10 @@ struct session_source {
     struct buf sql;
     bool reads_table; /* only then does it have {{and is wanted}}, and in every branch */
     uint64_t events, matching, threads; /* the first two are estimates, or 0 */
-    uint64_t stored;                    /* events of the whole project in the table */
-    bool views_have_ids;                /* of their sessions, so that no pause ends a visit */
+    uint64_t stored;                    /* events of the period in the table */
+    int64_t
+        earliest_day; /* since 1970; the period's events neither arrived nor happened before it */
+    bool views_have_ids; /* of their sessions, so that no pause ends a visit */
     struct session_period period;
     const atomic_bool *cancel;
     unsigned deletions, readings;

@@ -39,26 +39,33 @@ UNION ALL
 -- name: last block of the part
 toUInt64OrZero(splitByChar('_', _part)[3])
 
+-- A search by `inserted_at` alone opens every day's part. Only within one numbering do later inserts get higher blocks.
+-- name: may be newer than the state
+({{last block of the part}} > state.block OR ({{local}} AND state.numbering != {{present numbering}}))
+
 -- Later times are from before the clock was set back. Such a row would count as changed again and again, and such a
 -- state would miss changes. The margin allows for replicas' clocks.
 -- name: present
 toUInt64(toUnixTimestamp64Milli(now64(3)) + 5000)
 
+-- No event of the period arrived before the day `first_arrival`.
 -- name: plan
 WITH
   (SELECT CAST((max(version), toUnixTimestamp64Milli(argMax(received_at, version)), argMax(checked_ms, version),
-      argMax(part_count, version), argMax(stale_hours, version), argMax(first_id, version), argMax(last_id, version)),
-    'Tuple(version UInt64, until_ms Int64, checked_ms UInt64, parts UInt64, hours Array(UInt32), edition UInt64, block UInt64)')
+      argMax(part_count, version), argMax(stale_hours, version), argMax(first_id, version), argMax(last_id, version),
+      argMax(sender, version)),
+    'Tuple(version UInt64, until_ms Int64, checked_ms UInt64, parts UInt64, hours Array(UInt32), edition UInt64, block UInt64, numbering UInt64)')
     {{own state}}) AS state,
   fromUnixTimestamp64Milli(state.until_ms) AS stored_until,
   (SELECT groupUniqArray(toRelativeHourNum(received_at))
     {{own events}} AND received_at < stored_until AND inserted_at BETWEEN state.checked_ms AND {{present}}
-    AND ({{local}} OR {{last block of the part}} > state.block)) AS changed_hours,
+    AND {{may be newer than the state}}) AS changed_hours,
   arrayFilter(hour -> hour > 0, groupUniqArray(if({{unwanted}}, toRelativeHourNum(received_at), 0))) AS unwanted_hours,
   arrayDistinct(arrayConcat(state.hours, changed_hours, unwanted_hours)) AS hours,
   length(hours) > {{hours max}} AS too_many,
+  (SELECT (sum(part_size), minOrNull(received_at)) {{own parts}} AND {{began in period}}) AS period,
   countIf(received_at < stored_until AND (empty(state.hours) OR NOT has(state.hours, toRelativeHourNum(received_at)))) AS counted
-SELECT state.version AS last_version,
+SELECT state.version AS last_version, state.numbering AS numbering,
   if(too_many, toInt64(arrayMin(hours)) * 3600000, state.until_ms) AS until_ms,
   if(too_many, '', arrayStringConcat(hours, ',')) AS stale,
   countIf(received_at < stored_until) AS parts_before,
@@ -67,7 +74,9 @@ SELECT state.version AS last_version,
   toUInt8(notEmpty(hours) OR count() > counted) AS needs_repair,
   toUInt8(notEmpty(hours) OR (SELECT count() {{own events}} AND received_at >= stored_until
     AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) > 0) AS incomplete,
-  sum(part_size) AS event_total,
+  period.1 AS event_total,
+  toInt32(toDate32(least(ifNull(period.2, stored_until), stored_until,
+    if(empty(hours), stored_until, toDateTime64(arrayMin(hours) * 3600, 3, 'UTC'))))) AS first_arrival,
   toUInt64(getSetting('max_threads')) AS threads
 {{own parts}}
 SETTINGS final = 0{{no condition cache}}
@@ -77,8 +86,8 @@ SETTINGS final = 0{{no condition cache}}
 -- slice in checked_ms, and a state has its stale slices in `offsets`.
 -- name: stale slices
 WITH
-  (SELECT CAST((any(checked_ms), any(last_id), any(stale_hours), any(offsets)),
-      'Tuple(checked_ms UInt64, block UInt64, hours Array(UInt32), slices Array(UInt32))')
+  (SELECT CAST((any(checked_ms), any(last_id), any(sender), any(stale_hours), any(offsets)),
+      'Tuple(checked_ms UInt64, block UInt64, numbering UInt64, hours Array(UInt32), slices Array(UInt32))')
     {{own state}} AND version = {{last version}}) AS state,
   (SELECT arraySort(arrayDistinct(arrayConcat(groupUniqArray(toInt64(checked_ms)),
       arrayFlatten(arrayMap(hour -> [toInt64(hour) * 3600000, toInt64(hour + 1) * 3600000], [{{hours}}])))))
@@ -86,7 +95,7 @@ WITH
   (SELECT groupUniqArray({{hours max}} + {{slices max}} + 1)(roundDown(toUnixTimestamp64Milli(received_at), bounds))
     {{own events}} AND toRelativeHourNum(received_at) IN ({{hours}})
     AND received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND inserted_at BETWEEN state.checked_ms AND {{present}}
-    AND ({{local}} OR {{last block of the part}} > state.block)) AS starts,
+    AND {{may be newer than the state}}) AS starts,
   arrayMap(start -> [toUInt32(intDiv(start, 3600000)), toUInt32(start % 3600000),
     toUInt32(bounds[indexOf(bounds, start) + 1] - start + start % 3600000)], starts) AS changed,
   arrayMap(i -> arraySlice(state.slices, i, 3), range(1, length(state.slices), 3)) AS saved,
@@ -118,7 +127,7 @@ SELECT toUInt64(parts * ifNotFinite(avg(part_size), 0)) AS total,
 FROM (SELECT type, names, part_size {{own parts}} AND {{began in period}} LIMIT 100000)
 
 -- The next project, in the order of their names, that has enough new events, a change to stored ones, or
--- parts of another edition. No index can serve a joined column, so the earliest times of all states narrow the events
+-- a state of another edition or numbering. No index can serve a joined column, so the earliest times of all states narrow the events
 -- first. New and changed ones are found by different indexes, which one condition with OR would not use.
 -- name: next project
 WITH states AS (
@@ -147,7 +156,7 @@ FROM (
   WHERE project > {{project}} AND is_state = 1
   GROUP BY project
   HAVING notEmpty(argMax(stale_hours, version)) OR argMax(first_id, version) != {{edition}}
-    OR argMax(checked_ms, version) > {{present}})
+    OR argMax(checked_ms, version) > {{present}} OR argMax(sender, version) != {{numbering}})
 ORDER BY project
 LIMIT 1
 SETTINGS final = 0, {{in the background}}, join_use_nulls = 0{{no condition cache}}
@@ -242,10 +251,10 @@ SETTINGS {{in the background}}, max_block_size = 8192, max_partitions_per_insert
 -- of an insert that was given up and ended later, so those show as damage, as do old parts in the {{range}} that
 -- was just repaired. It counts no part of an hour that has a stale slice.
 -- name: insert state
-INSERT INTO tallyman.sessions_v1 (project, is_state, first_id, last_id, version, received_at, checked_ms, stale_hours,
-  offsets, part_count)
-SELECT {{project}}, 1, {{edition}}, {{block}}, {{version}}, fromUnixTimestamp64Milli(toInt64({{until}})), {{checked}}, [{{hours}}],
-  [{{slices}}],
+INSERT INTO tallyman.sessions_v1 (project, is_state, first_id, last_id, sender, version, received_at, checked_ms,
+  stale_hours, offsets, part_count)
+SELECT {{project}}, 1, {{edition}}, {{block}}, {{numbering}}, {{version}}, fromUnixTimestamp64Milli(toInt64({{until}})),
+  {{checked}}, [{{hours}}], [{{slices}}],
   countIf(is_state = 0 AND received_at < fromUnixTimestamp64Milli(toInt64({{until}}))
     AND NOT has(CAST([{{hours}}], 'Array(UInt32)'), toRelativeHourNum(received_at))
     AND (version = {{version}} OR (version <= {{last version}} AND NOT ({{range}}))))
