@@ -17,10 +17,24 @@
 #include "os/os.h"
 #include "store/internal.h"
 
+/* Filling the filter reads every receipt, so it waits until lookups have cost a small share of that.
+ * UUIDs in time order all lead to the same cached pages, and a small site gets by without a filter for days.
+ * Random ones lead to pages that may have to come from the disk, so a few dozen of them suffice. */
+constexpr uint64_t KEYS_PER_LOOKUP = 256;
+constexpr uint64_t LOOKUPS_PER_PAGE_READ = 256;
+
+static unsigned pages_read(const struct store *s)
+{
+    int count = 0, highest;
+
+    (void)sqlite3_db_status(s->db, SQLITE_DBSTATUS_CACHE_MISS, &count, &highest, 0);
+    return (unsigned)count;
+}
+
 int receipts_find(struct store *s, int64_t project, const struct uuid *uuid, int64_t *id,
                   struct err *e)
 {
-    const struct receipts *rs = &s->receipts;
+    struct receipts *rs = &s->receipts;
     struct sqlite3_stmt *st = s->st[ST_RECEIPT_FIND];
     const struct receipt *known = receipt_set_find(&rs->young, rs->seed, project, uuid);
     int r;
@@ -37,7 +51,12 @@ int receipts_find(struct store *s, int64_t project, const struct uuid *uuid, int
     }
     db_bind_int(st, 1, project);
     db_bind_blob(st, 2, slice_of(uuid->byte, sizeof uuid->byte));
+    bool counted = rs->filter == nullptr && rs->filling == nullptr;
+    unsigned pages_before = counted ? pages_read(s) : 0;
     r = db_step(st, "look up a receipt", e);
+    if (counted) {
+        rs->lookup_cost += 1 + (pages_read(s) - pages_before) * LOOKUPS_PER_PAGE_READ;
+    }
     if (r > 0) {
         *id = sqlite3_column_int64(st, 0);
         sqlite3_reset(st);
@@ -178,7 +197,8 @@ void receipts_tick(struct store *s)
     if (rs->filling == NULL) {
         bool full = rs->filter != NULL && rs->filter->bytes < RECEIPT_FILTER_BYTES_MAX &&
                     rs->filter_keys > RECEIPT_FILTER_KEYS_MAX(rs->filter->bytes);
-        if (rs->filter == NULL || full) {
+        bool needed = rs->filter == nullptr && rs->lookup_cost >= rs->filter_keys / KEYS_PER_LOOKUP;
+        if (needed || full) {
             begin_filter(s);
         }
     }

@@ -52,6 +52,7 @@ struct receipts {
     uint32_t mark_job, mark_turn; /* young.count when they began */
     struct receipt_filter *filter, *filling;
     uint64_t filter_keys; /* in the large table, about */
+    uint64_t lookup_cost; /* of the lookups without a filter; see receipts.c */
     uint32_t *order;      /* the run's entries; sorted chunk by chunk */
     uint32_t chunks, sorted;
     uint32_t *at, *at_kept; /* next position of each chunk */
@@ -62,7 +63,7 @@ struct receipts {
     uint32_t run_min;       /* tests make runs short */
 };
 
-/* Loads the recent ones; begins filling the filter. */
+/* Loads the recent ones. */
 int receipts_open(struct store *s, uint64_t receipts, struct err *e) MUST_CHECK;
 void receipts_close(struct store *s);
 
@@ -88,7 +89,7 @@ void receipts_turn_undo(struct store *s);
 bool receipts_due(const struct store *s);
 /* Too many young ones: intake waits for the merge. */
 bool receipts_hold(const struct store *s);
-/* Swaps in a filled filter; begins a larger one when the present one is full. */
+/* Swaps in a filled filter. Begins the first when lookups need it, and a larger one when the present one is full. */
 void receipts_tick(struct store *s);
 
 /* receipt_set.c */

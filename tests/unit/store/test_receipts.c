@@ -154,7 +154,9 @@ static void test_runs(void **state)
     put_many(&k, 0, MANY + 15000, ids);
     kit_reopen(&k);
     put_many(&k, 0, MANY + 15000, ids);
+    store_tick(k.s);
     assert_non_null(k.s->receipts.filter);
+    put_many(&k, 0, MANY + 15000, ids);
     kit_check(&k);
     kit_end(&k);
     free(ids);
@@ -291,6 +293,42 @@ static void test_filter_grows(void **state)
     (void)state;
 }
 
+/* Looks up so many new UUIDs, and says whether the next tick fills the filter. */
+static bool fills_filter(struct kit *k, unsigned lookups, bool in_time_order)
+{
+    kit_reopen(k);
+    k->s->receipts.filter_keys = 3000000; /* as if */
+    for (unsigned i = 0; i < lookups; i++) {
+        struct uuid uuid = kit_uuid(MANY + i);
+        int64_t id;
+
+        memset(uuid.byte, 0xff, in_time_order ? 6 : 0);
+        assert_int_equal(receipts_find(k->s, k->alpha, &uuid, &id, &k->e), 0);
+    }
+    store_tick(k->s);
+    return k->s->receipts.filter != nullptr;
+}
+
+static void test_the_filter_waits_until_lookups_need_it(void **)
+{
+    struct kit k;
+    int64_t *ids = calloc(MANY, sizeof *ids);
+
+    assert_non_null(ids);
+    kit_start(&k);
+    put_many(&k, 0, MANY, ids);
+    k.s->receipts.run_min = 1;
+    store_tick(k.s);
+    kit_turns(&k);
+    assert_false(fills_filter(&k, 0, true));
+    assert_false(fills_filter(&k, 5000, true));
+    assert_true(fills_filter(&k, 12000, true));
+    assert_true(fills_filter(&k, 200, false));
+    put_many(&k, 0, MANY, ids);
+    kit_end(&k);
+    free(ids);
+}
+
 /* A receipt that cannot be read: recent ones stop the start, large ones leave the filter out. */
 static void test_damaged_rows(void **state)
 {
@@ -321,6 +359,7 @@ int main(void)
         cmocka_unit_test(test_merge_by_hand),
         cmocka_unit_test(test_hold),
         cmocka_unit_test(test_filter_grows),
+        cmocka_unit_test(test_the_filter_waits_until_lookups_need_it),
         cmocka_unit_test(test_damaged_rows),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
