@@ -399,7 +399,8 @@ static int attempt(struct backup *b, const char *data, const char *dir,
     } else if (r == 0) {
         struct err lost = {0};
 
-        r = backup_prove(b->tree, &b->about, &b->last, &history_continues, &lost, e);
+        r = backup_prove(b->tree, &b->about, &b->last, &history_continues, &b->part_hashes, &lost,
+                         e);
         r = backup_add_remedy(r, &lost, e);
     }
     if (r == 0) {

@@ -14,6 +14,7 @@
 #include "backup/backup_list.h"
 #include "backup/summary.h"
 #include "client/client.h"
+#include "events/parts/city_hash.h"
 #include "os/late_sync.h"
 #include "store/restore/carried.h"
 #include "store/restore/restored.h"
@@ -43,6 +44,13 @@ struct backup_part_file {
     uint64_t size;
     uint8_t sha256[SHA256_LEN];
     size_t path_at; /* in part_paths */
+};
+
+/* See backup_part_hashes.c. Start with {}, and free `file`. */
+struct backup_part_hashes {
+    struct backup_part_hash *file;
+    size_t count, cap;
+    bool sorted;
 };
 
 struct backup_options {
@@ -76,11 +84,12 @@ struct backup {
     struct backup_part_file *part_files; /* sorted by size, then by SHA-256 */
     size_t part_count, part_cap;
     struct buf part_paths; /* with their NULs */
+    struct backup_part_hashes part_hashes;
     struct backup_writer list;
     struct backup_about about;
     struct late_sync small_files; /* of the tree */
     struct buf directories;       /* of the tree: paths with their NULs, to be synced */
-    char *piece;                  /* a mebibyte */
+    char *piece;                  /* two mebibytes: for a file, and for what it is compared with */
     struct progress progress;
     bool overwrites;     /* it takes over the databases of the previous staging copy */
     bool refused;        /* by the lineage check */
@@ -202,22 +211,31 @@ void backup_sort_part_files(struct backup *b);
 /* The path of such a file in the last backup, or nullptr. Without `sha256`, any of that size. */
 const char *backup_find_part_file(const struct backup *b, uint64_t size, const uint8_t *sha256);
 
+/* ---- backup_part_hashes.c ---- */
+/* `path` is the file's full path, and begins with the tree's. */
+void backup_note_part_hash(struct backup_part_hashes *hashes, const char *path, uint64_t size,
+                           struct city128 hash);
+/* Whether every file in the part's checksums.txt was noted with that size and checksum. */
+bool backup_part_matches_hashes(struct backup_part_hashes *hashes, const char *dir);
+
 /* ---- backup_parts.c: each returns ERR_CORRUPT if delivered events are missing or damaged ---- */
 /* Of the data directory, by its inventory and the sizes of files. */
 int backup_check_engine(const struct backup *b, struct err *e) MUST_CHECK;
 /* Sets `captured` and `held` from a copy. `external`: its server used an external ClickHouse. */
 void backup_count_events(const char *tree, bool external, struct backup_about *about);
-/* Of a copy, by the checksums of every part. If events are lost, *lost gets the error too. */
-int backup_prove_parts(const char *tree, struct err *lost, struct err *e) MUST_CHECK;
+/* Of a copy, by the checksums of every part. It reads those that do not match `hashes`. If events are lost, *lost gets the error too. */
+int backup_prove_parts(const char *tree, struct backup_part_hashes *hashes, struct err *lost,
+                       struct err *e) MUST_CHECK;
 /* Returns r unless *lost is set. Then *e says what to do about that loss in the data directory. */
 int backup_add_remedy(int r, const struct err *lost, struct err *e) MUST_CHECK;
 
 /* ---- backup_prove.c ---- */
 /* What `tallyman verify` checks but for files, of a directory nobody works on; fills the position.
  * *includes is true if the history passes through the position of `earlier`. ERR_CORRUPT: the first
- * violation. For *lost, see backup_prove_parts. */
+ * violation. For `hashes` and *lost, see backup_prove_parts. */
 int backup_prove(const char *data, struct backup_about *about, const struct backup_about *earlier,
-                 bool *includes, struct err *lost, struct err *e) MUST_CHECK;
+                 bool *includes, struct backup_part_hashes *hashes, struct err *lost,
+                 struct err *e) MUST_CHECK;
 
 /* Checks the files, and adds what it finds to *found. */
 int backup_prove_files(const char *data, bool sizes_only, struct file_violations *found,

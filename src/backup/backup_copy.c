@@ -16,6 +16,7 @@
 
 #include "backup/backup.h"
 #include "base/ensure.h"
+#include "events/parts/part_check.h"
 #include "os/bulk.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -76,33 +77,60 @@ static int set_entry(struct backup_entry *out, const char *path, unsigned mode, 
     return 0;
 }
 
-/* SHA-256 of [0, size) of fd, copied to `to` unless that is negative. ERR_NOT_READY: shorter. */
-static int run_through(struct backup *b, int fd, int to, uint64_t size, const char *path,
+/* What a pass over a file does beside computing its SHA-256. */
+struct pass {
+    const int *copy_to;
+    const int *original; /* it must have the same bytes */
+    bool is_part;        /* then part_hash is computed */
+    struct city128 part_hash;
+};
+
+/* ERR_NOT_READY: the file is shorter. */
+static int read_piece(struct bulk *reader, int fd, char *out, size_t n, uint64_t at,
+                      const char *path, struct err *e)
+{
+    /* Most files are small records, for which a prefetch only doubles the calls. */
+    int64_t got = reader->end < BULK_PIECE_BYTES_MIN ? os_pread_full(fd, out, n, at)
+                                                     : bulk_read(reader, fd, out, n, at);
+    if (got < 0) {
+        return err_os(e, (int)got, "read", path);
+    }
+    return got < (int64_t)n ? err_set(e, ERR_NOT_READY, "%s was truncated while it was read", path)
+                            : 0;
+}
+
+/* SHA-256 of [0, size) of fd. ERR_NOT_READY: shorter. ERR_CONFLICT: the original differs. */
+static int run_through(struct backup *b, int fd, struct pass *pass, uint64_t size, const char *path,
                        uint8_t digest[SHA256_LEN], struct err *e)
 {
-    struct bulk reader = {.end = size}, writer = {.uncached = true};
+    struct bulk reader = {.end = size}, original = {.end = size}, writer = {.uncached = true};
+    char *other = b->piece + PIECE_BYTES;
     struct sha256 h;
     sha256_start(&h);
     for (uint64_t at = 0; at < size;) {
         size_t n = size - at < PIECE_BYTES ? (size_t)(size - at) : PIECE_BYTES;
-        /* Most files are small records, for which a prefetch only doubles the calls. */
-        int64_t got = size < BULK_PIECE_BYTES_MIN ? os_pread_full(fd, b->piece, n, at)
-                                                  : bulk_read(&reader, fd, b->piece, n, at);
-        if (got < 0) {
-            return err_os(e, (int)got, "read", path);
+        int r = read_piece(&reader, fd, b->piece, n, at, path, e);
+        if (r != 0) {
+            return r;
         }
-        if (got < (int64_t)n) {
-            return err_set(e, ERR_NOT_READY, "%s was truncated while it was read", path);
+        if (pass->original != nullptr &&
+            (read_piece(&original, *pass->original, other, n, at, path, e) != 0 ||
+             memcmp(b->piece, other, n) != 0)) {
+            return err_set(e, ERR_CONFLICT, "%s differs from its copy", path);
         }
         sha256_add(&h, b->piece, n);
-        int r = to < 0 ? 0 : bulk_write(&writer, to, b->piece, n, at, NULL);
+        if (pass->is_part) {
+            pass->part_hash = part_hash_add(pass->part_hash, slice_of(b->piece, n));
+        }
+        r = pass->copy_to == nullptr ? 0
+                                     : bulk_write(&writer, *pass->copy_to, b->piece, n, at, NULL);
         if (r < 0) {
             return err_os(e, r, "write the copy of", path);
         }
         at += n;
         backup_moved(b, n);
         /* Other writers may have taken the space since the copy began. */
-        if (to >= 0 && at < size && backup_check_space(b, size - at, e) != 0) {
+        if (pass->copy_to != nullptr && at < size && backup_check_space(b, size - at, e) != 0) {
             return ERR_NO_SPACE;
         }
     }
@@ -135,7 +163,7 @@ bool backup_knows(const struct backup *b, const char *path, uint64_t size)
 
 /* True: the tree has the last backup's file, and its bytes are what its list says. */
 static bool keep(struct backup *b, const char *old_path, const char *path,
-                 const struct backup_known *known, struct err *e)
+                 const struct backup_known *known, struct pass pass, struct err *e)
 {
     char from[BACKUP_FULL_MAX];
     char to[BACKUP_FULL_MAX];
@@ -156,11 +184,20 @@ static bool keep(struct backup *b, const char *old_path, const char *path,
     if (fd < 0) {
         return false;
     }
-    bool sound = run_through(b, fd, -1, known->size, path, digest, e) == 0 &&
-                 memcmp(digest, known->sha256, sizeof digest) == 0;
+    int r = run_through(b, fd, &pass, known->size, path, digest, e);
+    bool sound = r == 0 && memcmp(digest, known->sha256, sizeof digest) == 0;
     (void)os_close(fd);
-    b->last_is_damaged |= !sound;
-    return sound && (b->measuring || os_link(from, to) == 0);
+    b->last_is_damaged |= !sound && r != ERR_CONFLICT; /* which may be the original's fault */
+    if (!sound || b->measuring) {
+        return sound;
+    }
+    if (os_link(from, to) != 0) {
+        return false;
+    }
+    if (pass.is_part) {
+        backup_note_part_hash(&b->part_hashes, to, known->size, pass.part_hash);
+    }
+    return true;
 }
 
 static bool is_same_file(const char *root, const char *path, const struct os_stat *st)
@@ -185,19 +222,26 @@ static bool can_replace_with_link(const struct backup *b, const char *path,
 static int try_keep_part(struct backup *b, int fd, struct backup_entry *out, struct err *e)
 {
     struct backup_known part = {.size = out->size};
+    const struct backup_known *named = find_known(b, out->path);
+    /* Nearly all are unchanged, and comparing them costs less than hashing both. */
+    if (named != nullptr && named->size == out->size &&
+        keep(b, out->path, out->path, named, (struct pass){.original = &fd, .is_part = true}, e)) {
+        memcpy(out->sha256, named->sha256, sizeof out->sha256);
+        return 1;
+    }
     if (backup_find_part_file(b, part.size, NULL) == NULL) {
         return 0;
     }
-    int r = run_through(b, fd, -1, part.size, out->path, part.sha256, e);
+    int r = run_through(b, fd, &(struct pass){}, part.size, out->path, part.sha256, e);
     if (r != 0) {
         return r;
     }
-    const struct backup_known *named = find_known(b, out->path);
     const char *old_path = named != NULL && memcmp(named->sha256, part.sha256, SHA256_LEN) == 0
                                ? out->path
                                : backup_find_part_file(b, part.size, part.sha256);
     memcpy(out->sha256, part.sha256, sizeof out->sha256);
-    return old_path != NULL && keep(b, old_path, out->path, &part, e);
+    return old_path != NULL &&
+           keep(b, old_path, out->path, &part, (struct pass){.is_part = true}, e);
 }
 
 /* 1: kept. 0: it has to be copied. */
@@ -218,7 +262,7 @@ static int try_keep(struct backup *b, int fd, const struct os_stat *st, enum bac
     }
     if (kind == BACKUP_SMALL ||
         (kind == BACKUP_PART && !is_same_file(b->old_tree, out->path, st))) {
-        int r = run_through(b, fd, -1, out->size, out->path, digest, e);
+        int r = run_through(b, fd, &(struct pass){}, out->size, out->path, digest, e);
         if (r != 0) {
             return r;
         }
@@ -226,7 +270,7 @@ static int try_keep(struct backup *b, int fd, const struct os_stat *st, enum bac
             return 0;
         }
     }
-    if (!keep(b, out->path, out->path, known, e)) {
+    if (!keep(b, out->path, out->path, known, (struct pass){.is_part = kind == BACKUP_PART}, e)) {
         return 0;
     }
     out->mode = st->mode & 0777;
@@ -271,7 +315,8 @@ static int copy_open(struct backup *b, int fd, struct backup_entry *out, struct 
     if (to < 0) {
         return to;
     }
-    int r = run_through(b, fd, to, out->size, out->path, out->sha256, e);
+    int r =
+        run_through(b, fd, &(struct pass){.copy_to = &to}, out->size, out->path, out->sha256, e);
     r = close_synced(b, to, out->size, r, full, e);
     if (r != 0) {
         (void)os_unlink(full);
@@ -291,7 +336,7 @@ static int share_open(struct backup *b, int fd, const struct os_stat *st, const 
         (void)os_unlink(to);
         return copy_open(b, fd, out, e);
     }
-    return run_through(b, fd, -1, out->size, out->path, out->sha256, e);
+    return run_through(b, fd, &(struct pass){}, out->size, out->path, out->sha256, e);
 }
 
 int backup_copy_open(struct backup *b, int fd, const char *path, uint64_t size,
@@ -383,7 +428,7 @@ int backup_hash(struct backup *b, const char *path, struct backup_entry *out, st
     r = r < 0 ? err_os(e, r, "stat", full) : set_entry(out, path, st.mode, e);
     if (r == 0) {
         out->size = st.size;
-        r = run_through(b, fd, -1, st.size, path, out->sha256, e);
+        r = run_through(b, fd, &(struct pass){}, st.size, path, out->sha256, e);
     }
     (void)os_close(fd);
     return r;

@@ -293,7 +293,7 @@ int backup_make_tree(struct backup *b, struct err *e)
 
 int backup_begin(struct backup *b, const char *dir, struct err *e)
 {
-    b->piece = malloc(PIECE_BYTES);
+    b->piece = malloc(2 * (size_t)PIECE_BYTES);
     int r = b->piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a copy buffer")
                              : find_place(b, dir, e);
     if (r == 0) {
@@ -430,6 +430,7 @@ void backup_free(struct backup *b)
     free(b->known);
     free(b->part_files);
     buf_free(&b->part_paths);
+    free(b->part_hashes.file);
     free(b->piece);
     late_sync_close(&b->small_files);
     buf_free(&b->directories);

@@ -67,11 +67,22 @@ int backup_check_engine(const struct backup *b, struct err *e)
     return backup_add_remedy(r, &lost, e);
 }
 
-int backup_prove_parts(const char *tree, struct err *lost, struct err *e)
+int backup_prove_parts(const char *tree, struct backup_part_hashes *hashes, struct err *lost,
+                       struct err *e)
 {
     struct part_inventory v = {.data = tree};
+    int r = inventory_survey(&v, true, e);
 
-    return first_loss(&v, inventory_check_all(&v, true, NULL, e), lost, e);
+    r = r != 0 ? r : inventory_review(&v, nullptr, e);
+    FOR_EACH_PART (p, &v.parts) {
+        char dir[OS_PATH_BYTES];
+
+        part_path(dir, tree, p);
+        if (r == 0 && !backup_part_matches_hashes(hashes, dir)) {
+            r = inventory_check_part(&v, p, nullptr, e);
+        }
+    }
+    return first_loss(&v, r, lost, e);
 }
 
 void backup_count_events(const char *tree, bool external, struct backup_about *about)

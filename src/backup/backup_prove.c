@@ -118,7 +118,7 @@ int backup_prove_files(const char *data, bool sizes_only, struct file_violations
 }
 
 int backup_prove(const char *data, struct backup_about *about, const struct backup_about *earlier,
-                 bool *includes, struct err *lost, struct err *e)
+                 bool *includes, struct backup_part_hashes *hashes, struct err *lost, struct err *e)
 {
     struct proof p = {.earlier = earlier, .includes_earlier = earlier->events == 0};
     int r = prove_journal(data, &p, about, e);
@@ -130,7 +130,7 @@ int backup_prove(const char *data, struct backup_about *about, const struct back
         r = prove_queue(data, &p, e);
     }
     if (r == 0) {
-        r = backup_prove_parts(data, lost, e);
+        r = backup_prove_parts(data, hashes, lost, e);
     }
     progress_end();
     if (r != 0) {

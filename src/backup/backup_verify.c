@@ -100,7 +100,8 @@ int backup_verify_contents(const char *data, const struct backup_about *listed, 
     struct backup_about found = {0};
     struct file_violations files = {.verb = verb};
     bool includes = false;
-    int r = backup_prove(data, &found, listed, &includes, &(struct err){0}, e);
+    int r = backup_prove(data, &found, listed, &includes, &(struct backup_part_hashes){},
+                         &(struct err){0}, e);
     if (r == 0 && (!includes || found.events != listed->events)) {
         return err_set(e, ERR_CORRUPT, "the journal does not end at the backup's position");
     }

@@ -56,6 +56,7 @@ static int offer_blocks(struct uploading *w, const struct backup_entry *file, in
     uint8_t digest[SHA256_LEN];
     struct sha256 whole;
     struct bulk reader = {0};
+    bool has_index = file->size > BLOCK_BYTES;
     int r = 0;
 
     buf_clear(&w->index);
@@ -66,13 +67,17 @@ static int offer_blocks(struct uploading *w, const struct backup_entry *file, in
         if (got != (int64_t)n) {
             return got < 0 ? err_os(e, (int)got, "read", file->path) : changed(file, e);
         }
-        sha256_add(&whole, w->block.ptr, n);
         sha256_once(slice_of(w->block.ptr, n), digest);
+        if (has_index) {
+            sha256_add(&whole, w->block.ptr, n);
+        }
         buf_put(&w->index, digest, sizeof digest);
         r = offer(w, OBJECT_BLOCK, digest, slice_of(w->block.ptr, n), e);
         progress_update(&w->progress, w->bytes + at);
     }
-    sha256_end(&whole, digest);
+    if (has_index) { /* otherwise its one block has the same digest */
+        sha256_end(&whole, digest);
+    }
     if (r == 0 && w->index.failed) {
         r = err_set(e, ERR_NO_MEMORY, "%.200s is too large for an off-site backup", file->path);
     }

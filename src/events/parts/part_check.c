@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <fnmatch.h>
 #include <lz4.h>
+#include <sys/param.h>
 #include <zstd.h>
 
 #include "os/bulk.h"
@@ -203,6 +204,14 @@ struct check {
     const atomic_bool *cancel;
 };
 
+struct city128 part_hash_add(struct city128 hash, struct slice piece)
+{
+    for (size_t i = 0; i < piece.len; i += HASH_PIECE) {
+        hash = city_hash128(piece.ptr + i, MIN(piece.len - i, HASH_PIECE), hash);
+    }
+    return hash;
+}
+
 static int compare_contents(const struct check *c, int fd, const struct part_file *file,
                             struct err *e)
 {
@@ -219,9 +228,7 @@ static int compare_contents(const struct check *c, int fd, const struct part_fil
         if (c->cancel != NULL && atomic_load(c->cancel)) {
             return err_set(e, ERR_NOT_READY, "the server is stopping");
         }
-        for (size_t i = 0, size = (size_t)got; i < size; i += HASH_PIECE) {
-            hash = city_hash128(chunk + i, size - i < HASH_PIECE ? size - i : HASH_PIECE, hash);
-        }
+        hash = part_hash_add(hash, slice_of(chunk, (size_t)got));
     }
     return hash.low == file->hash.low && hash.high == file->hash.high
                ? 0

@@ -35,7 +35,7 @@ struct walk {
 /* ---- the questions ---- */
 
 #define NO_PROJECT(row, name)                                                                \
-    "CASE WHEN NOT EXISTS(SELECT 1 FROM projects p WHERE p.id = " row ".project) THEN " name \
+    "CASE WHEN " row ".project NOT IN (SELECT id FROM projects) THEN " name \
     " || ': there is no project ' || " row ".project END"
 #define BAD_UUID(row, name)                                                                  \
     "CASE WHEN length(" row ".uuid) <> 16 THEN " name " || ': its uuid has ' || length(" row \
@@ -44,8 +44,10 @@ struct walk {
     "CASE WHEN " id " < 1 THEN " name " || ': no id' WHEN " id             \
     " >= (SELECT value FROM meta WHERE name = 'next_event_id') THEN " name \
     " || ': the next id is ' || (SELECT value FROM meta WHERE name = 'next_event_id') END"
-#define OTHER_EVENT(row, name)                                                  \
-    "CASE WHEN EXISTS(SELECT 1 FROM events e WHERE e.id = " row ".event_id AND" \
+/* Most receipts are of delivered events, and the first comparison spares them the lookup. */
+#define OTHER_EVENT(row, name) \
+    "CASE WHEN " row ".event_id >= (SELECT min(id) FROM events) AND" \
+    " EXISTS(SELECT 1 FROM events e WHERE e.id = " row ".event_id AND" \
     " (e.project <> " row ".project OR e.uuid <> " row ".uuid)) THEN " name     \
     " || ': the queued event with that id is different' END"
 
