@@ -60,7 +60,7 @@ before(async () => {
 afterEach(() => page.unrouteAll({ behavior: 'ignoreErrors' }));
 after(() => Promise.all([browser.close(), server.stop()]));
 
-test('Back, a removed filter and a baseline need no request for a minute', async () => {
+test('Back and a removed filter need no request for a minute', async () => {
   await page.route(REPORT, withoutAge);
   await arrive(`projects/site/traffic?${WEEK}`);
   await visitors(3);
@@ -73,7 +73,7 @@ test('Back, a removed filter and a baseline need no request for a minute', async
     await page.goBack();
     await visitors(3);
   };
-  assert.equal(await requestsOf(select), 1, 'the baseline is known');
+  assert.equal(await requestsOf(select), 1);
   assert.equal(requests[0].postDataJSON().max_age_seconds, undefined);
   await wait(59);
   assert.equal(await requestsOf(async () => {
@@ -85,7 +85,7 @@ test('Back, a removed filter and a baseline need no request for a minute', async
   }), 0);
   assert.equal(await page.locator('.made time').getAttribute('datetime'), shownAt);
   await wait(1);
-  assert.equal(await requestsOf(select), 2);
+  assert.equal(await requestsOf(select), 1);
 });
 
 test('a result that was old on arrival is forgotten sooner', async () => {

@@ -239,7 +239,7 @@ test('Compare’s Details has what was lost and gained, with a further request f
   await sendNews();
   await arrive(`projects/news?compare=previous&${WEEK}`);
   await shows(card('Campaigns').locator('td'), ['winter', '0', '↓ 100%', '0']);
-  await see('103 rows; the CSV has the top 100 and 2 more from the earlier period. 1 earlier row fell to zero.', card('Pages'));
+  await see('103 rows; the CSV has the top 100 and 2 more from the earlier period. At least 1 earlier row fell to zero.', card('Pages'));
   assert.equal((await downloaded('Download pages CSV')).trim().split('\n').length, 1 + 102);
   await press(button('Details', card('Referrers')));
   await press(button('Change', dialog));

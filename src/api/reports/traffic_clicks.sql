@@ -13,8 +13,8 @@ clicks AS (
       {{download}} AS own_file, {{without the password}} AS download,
       if(own_file = '' AND {{link leaves the site}}, {{outbound link}}, '') AS outbound_link
     FROM events
-    WHERE event = '$autocapture' AND timestamp >= toDateTime({{first day}}, zone) AND timestamp < until
-      AND (own_file != '' OR outbound_link != '')) AS c
+    WHERE {{arrived in time}} AND timestamp >= toDateTime({{first day}}, zone) AND timestamp < until
+      AND event = '$autocapture' AND (own_file != '' OR outbound_link != '')) AS c
   LEFT ANY JOIN links USING (sender)),
 
 -- name: without the password

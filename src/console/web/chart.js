@@ -94,14 +94,25 @@ function plot({ xs, labels, series, axis, least = 0, incomplete = [], format }) 
       first >= 0 &&
       whole.slice(first, last).every(Number.isFinite);
     const dotted = values.map((value, at) => ([at - 1, at, at + 1].some(isDotted) ? value : NaN));
-    const line = xs.length > 1 ? 'line' : 'line dot';
+    /** A point between two gaps has no line that would show it. @param {boolean} isFaint */
+    function dots(isFaint) {
+      const alone = values.map((value, at) =>
+        [at - 1, at + 1].some((near) => Number.isFinite(values[near])) ||
+        Boolean(isDotted(at)) !== isFaint
+          ? NaN
+          : value,
+      );
+      const d = trace(alone);
+      return d !== '' && svg('path', { class: isFaint ? 'dot faint' : 'dot', d });
+    }
     return svg(
       'g',
       { class: style(index) },
       filled && svg('path', { class: 'area', d: `${trace(whole)}V${y(0)}H${xs[first]}Z` }),
-      first >= 0 && svg('path', { class: line, d: trace(whole) }),
-      dotted.some(Number.isFinite) &&
-        svg('path', { class: xs.length > 1 ? 'line unfinished' : line, d: trace(dotted) }),
+      first >= 0 && svg('path', { class: 'line', d: trace(whole) }),
+      dotted.some(Number.isFinite) && svg('path', { class: 'line unfinished', d: trace(dotted) }),
+      dots(false),
+      dots(true),
     );
   });
   /** Selects the line that is nearest to a click in a column. @param {number} at @param {MouseEvent} event */

@@ -138,9 +138,11 @@ export function createLink(project) {
       name: data.get('name'),
       scopes: ['reports:read'],
     });
+    const href = `${location.origin}/console/#/shared/${token}`;
     showDetails('Link created', [
       h('p', {}, 'Copy it now. It is not shown again. You can revoke it on the Keys tab.'),
-      codeBlock(`${location.origin}/console/#/shared/${token}`),
+      codeBlock(href),
+      h('p', {}, h('a', { href, target: '_blank' }, 'See what viewers see')),
     ]);
   }
   ask(
@@ -148,13 +150,13 @@ export function createLink(project) {
     h(
       'p',
       {},
-      'Anyone with the link can see traffic, trends, funnels and retention, including page paths and event names, ' +
-        'until you revoke it. They cannot see persons, run SQL or change anything.',
+      'Anyone with the link can see traffic, trends, funnels and retention, including page paths, event names and ' +
+        'the hosts of outbound links, until you revoke it. They cannot see persons or downloads, run SQL or change anything.',
     ),
     h(
       'p',
       { class: 'muted' },
-      'In paths, they see :id in place of a token or an email address. Add a page group to hide other parts of a path, or to show a name that looks like a token.',
+      'They see :id in place of an email address, or of a token in a path. Add a page group to hide other parts of a path, or to show a name that looks like a token.',
     ),
     textField('Name', 'name', { required: true, value: 'shared-link' }),
   );

@@ -100,7 +100,7 @@ export function compareRates(rate, baseline, comparisons) {
 }
 
 /**
- * Compares each value of a funnel's breakdown with `control`, or else with the largest.
+ * Compares each value of a funnel's breakdown with `control` in any letter case, or else with the largest.
  * @param {[value: string | null, steps: import('./api.js').Json[]][]} funnels Two or more, the largest first.
  * @param {number} share The report's sample_share.
  */
@@ -113,7 +113,7 @@ export function compareFunnels(funnels, share) {
     moved: Math.round(share * Math.abs(steps[0].moved_in - steps[0].moved_out)),
     daily: Math.round(share * (steps[0].daily_ids ?? 0)),
   }));
-  const baseline = rates.find(({ value }) => value === 'control') ?? rates[0];
+  const baseline = rates.find(({ value }) => value?.toLowerCase() === 'control') ?? rates[0];
   const others = rates.filter((rate) => rate !== baseline);
   return {
     baseline: baseline.value,

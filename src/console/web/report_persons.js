@@ -5,7 +5,9 @@ import { csvButton } from './csv.js';
 import { div, replace } from './dom.js';
 import { personRoute } from './events.js';
 import { count, number } from './format.js';
+import { periodParams } from './period.js';
 import { freshReport } from './reports.js';
+import { withParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./explore.js').Catalog} Catalog */
@@ -42,9 +44,21 @@ export function personList({ signal, project }, kind, request, title) {
   /** Opens a new tab, because leaving the report would close the list. @param {Json} row */
   const personLink = ({ name, distinct_id: id }) =>
     Object.assign(link(name || id, personRoute(project, id)), { target: '_blank' });
+  /** To a trend of its events by name, whose numbers list its persons. @param {Json} row */
+  function accountLink({ distinct_id: key }) {
+    const params = new URLSearchParams({ by: 'event', [`filter.${request.count_by}`]: key });
+    for (const [name, value] of Object.entries({
+      ...periodParams(request),
+      timezone: request.timezone,
+    }))
+      params.set(name, String(value ?? ''));
+    return Object.assign(link(key, withParams(`projects/${project}/trends`, params)), {
+      target: '_blank',
+    });
+  }
   /** @type {import('./components.js').Column[]} */
   const columns = request.count_by
-    ? [['Account', (row) => row.distinct_id]]
+    ? [['Account', accountLink]]
     : [
         ['Person', personLink],
         ['Email', (row) => row.email],

@@ -235,7 +235,9 @@ export async function saveReport(project, kind, requestOf, update) {
     });
     if (grows) params.set('interval', request.interval);
     const version = versionOf(await findSaved(project, kind, name), params, requestOf);
-    update({ saved: name, version, ...(grows && { interval: request.interval }) });
+    // Without the zone, the address would look like a changed report to a browser in another.
+    const { timezone } = edited;
+    update({ saved: name, version, timezone, ...(grows && { interval: request.interval }) });
     toast('Report saved. It is on the Saved tab.');
   }
   ask(

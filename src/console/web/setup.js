@@ -15,6 +15,8 @@ const POSTHOG_NOTE =
   'posthog-js also records clicks and their texts, and query strings. Use it instead of the Website script, not beside it.';
 const LOADING_NOTE =
   'No event has arrived yet. The tag must not be a module, and a cache plugin must not copy or combine the script. A page on `localhost` counts only if this server is there too.';
+const MARKUP_NOTE =
+  'To record a click without any code, give the element an attribute such as `data-tallyman="signup"`. On a form, it records the submission. To leave out your own visits, open the site once in each browser with `#tallyman-ignore` after its address.';
 const CALLS = `// Record an event of your own.
 (window.tallyman ||= []).push(['track', 'signup', { plan: 'pro' }]);
 
@@ -176,7 +178,12 @@ export function setupTab(signal, project) {
       snippet,
       notesFor(sdk.value, project).map((note) => div('', prose(note))),
       codeBlock(all[sdk.value]),
-      sdk.value === WEBSITE && [waiting, div('', 'These calls are optional:'), codeBlock(CALLS)],
+      sdk.value === WEBSITE && [
+        waiting,
+        div('', prose(MARKUP_NOTE)),
+        div('', 'These calls are optional:'),
+        codeBlock(CALLS),
+      ],
     );
   }
   showSnippet();

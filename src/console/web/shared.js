@@ -5,11 +5,22 @@ import { div } from './dom.js';
 import { tabbed } from './project_tabs.js';
 import { REPORT_TABS } from './projects.js';
 
+const CHECK_MS = 60000;
+
 /** @param {string} reason */
 const unusable = (reason) => [
   pageHeader('Shared reports', ''),
   div('card', empty('This link does not work', reason)),
 ];
+
+/** Ends the page once its link is revoked, also if it has no reason to request a report. @param {AbortSignal} signal */
+function watchKey(signal) {
+  const check = () =>
+    document.hidden ||
+    loadCaller().catch((error) => error.cause === 401 && dispatchEvent(new Event('linkend')));
+  const timer = setInterval(check, CHECK_MS);
+  signal.addEventListener('abort', () => clearInterval(timer));
+}
 
 /** @type {import('./main.js').View} */
 export async function sharedView(signal, [, tabName]) {
@@ -22,6 +33,7 @@ export async function sharedView(signal, [, tabName]) {
   }
   if (caller.scopes.join() !== 'reports:read')
     return unusable('A shared link needs a key with only the scope `reports:read`.');
+  if (!signal.aborted) watchKey(signal);
   return [
     pageHeader(caller.project_name || String(caller.project), 'Shared reports, read-only'),
     ...tabbed(

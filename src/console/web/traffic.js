@@ -11,7 +11,16 @@ import {
   comparedRows,
   earlierPeriod,
 } from './traffic_compare.js';
-import { CARDS, EVENTS, LABELS, chosenList, listCard } from './traffic_lists.js';
+import {
+  CARDS,
+  EVENTS,
+  EVENT_CARD,
+  GOALS,
+  LABELS,
+  chosenList,
+  goalsIn,
+  listCard,
+} from './traffic_lists.js';
 import { liveVisitors } from './traffic_live.js';
 import { neighbourCards } from './traffic_neighbours.js';
 import { overTime } from './traffic_totals.js';
@@ -21,51 +30,46 @@ import { overTime } from './traffic_totals.js';
 const ROWS_MAX = 100;
 
 /**
- * The report, and up to two more with the same lists. While an event is selected, `baseline` is the
- * one without that filter. With Compare, `earlier` is that of the other period, and `compared`
- * has each list's rows with both periods' figures.
+ * With Compare, `earlier` is the report of the other period, and `compared` has each list's rows
+ * with both periods' figures.
  * @type {typeof report}
  */
 async function loadTraffic(project, _name, { lists, compare, ...request }, signal) {
-  /** @param {Json} [changes] */
+  /** @param {Json} changes */
   const load = (changes) => trafficReport(project, { ...request, ...changes }, lists, signal);
-  const { event, ...filters } = request.filters ?? {};
-  const selected = event && !event.is_not && !event.not_contains;
-  const [result, baseline] = await Promise.all([
-    load(),
-    // It must equal the request of the page without that filter, which is probably remembered.
-    selected && load({ filters: Object.keys(filters).length > 0 ? filters : undefined }),
-  ]);
+  const goals = goalsIn(request.filters);
+  const conversion = goals.length > 0 || undefined;
+  const result = await load({ conversion });
   const earlierDays = compare && earlierPeriod(compare, result, request.interval);
   const earlier = compare && (await load({ ...earlierDays, limit: ROWS_MAX }));
   const previous = compare === 'year' ? earlier.current : result.previous;
   /** @type {Json} */
   const compared = {};
   for (const key of compare ? lists : []) {
-    const rows = rowRequest(project, request, earlierDays, key, signal);
+    const rows = rowRequest(project, { ...request, conversion }, earlierDays, key, signal);
     compared[key] = await comparedRows(result.responses[key], earlier.responses[key], key, rows);
   }
   // Each response can come from another table, and the page is marked like the roughest.
-  const all = [result, baseline, earlier]
+  const all = [result, earlier]
     .filter(Boolean)
     .flatMap((each) => [each, ...lists.map((/** @type {string} */ key) => each.responses[key])]);
   const marks = {
     as_of: all.flatMap((each) => each.as_of ?? []).sort()[0],
     sample_share: Math.min(...all.map((each) => each.sample_share)),
   };
-  return { ...result, ...marks, previous, baseline, earlier, compared };
+  return { ...result, ...marks, previous, goals, earlier, compared };
 }
 
 /**
  * Loads chosen rows of a list. A row has the same figures with its value as a further filter. That
- * cannot be added to an `is`, which it would replace, or to a filter on events, which takes one condition.
+ * cannot be added to an `is`, which it would replace, or to a goal, which takes one condition.
  * @param {string} project @param {Json} request @param {Json} earlierDays @param {string} key @param {AbortSignal} signal
  * @returns {Parameters<typeof comparedRows>[3]}
  */
 function rowRequest(project, request, earlierDays, key, signal) {
   const [, name] = CARDS.flat().find(([each]) => each === key) ?? EVENTS;
   const own = request.filters?.[name];
-  if (own && (own.is || name === 'event')) return undefined;
+  if (own && (own.is || GOALS.has(name))) return undefined;
   return (values, isEarlier) =>
     report(
       project,
@@ -112,7 +116,10 @@ function render(result, view, onePage) {
     overTime(result, params, update, onePage?.pageTime),
     hasViews
       ? div('halves', card(CARDS[0]), onePage?.neighbours, CARDS.slice(1).map(card))
-      : listCard(result, [EVENTS], { ...view, people: 'Persons' }),
+      : listCard(result, result.responses.events ? [EVENTS] : EVENT_CARD, {
+          ...view,
+          people: 'Persons',
+        }),
   ];
 }
 
@@ -125,7 +132,8 @@ export function trafficTab(signal, project) {
 
   /** The values that the filter dialog suggests. @param {string} name */
   async function suggest(name) {
-    const [key] = CARDS.flat().find(([, filter]) => filter === name) ?? [];
+    const listed = name === 'goal_page' ? 'page' : name;
+    const [key] = CARDS.flat().find(([, filter]) => filter === listed) ?? [];
     if (!key || !shown) return [];
     const { responses } = shown.responses[key]
       ? shown

@@ -28,6 +28,10 @@ const ROWS_SHOWN = 8;
 
 /** @type {List} */
 export const EVENTS = ['events', 'event', 'Events'];
+/** @type {List[]} */
+export const EVENT_CARD = [EVENTS, ['outbound_links', 'outbound_link', 'Outbound links', 'Links']];
+// A file's address can be a secret.
+if (!isShared) EVENT_CARD.push(['downloads', 'download', 'Downloads']);
 /** Each card offers one or more lists. @type {List[][]} */
 export const CARDS = [
   [
@@ -51,14 +55,23 @@ export const CARDS = [
     ['browsers', 'browser', 'Browsers'],
     ['operating_systems', 'os', 'Operating systems', 'OS'],
   ],
-  [EVENTS],
+  EVENT_CARD,
 ];
 export const LABELS = new Map(
   CARDS.flat().map(([, filter, title]) => [filter, title.replace(/ies$/, 'y').replace(/s$/, '')]),
-);
+).set('goal_page', 'Goal page');
+/** The filters that keep the visits in which something happened, and what a visitor did then. */
+export const GOALS = new Map([
+  ['event', 'sent the event'],
+  ['goal_page', 'saw the goal page'],
+  ['outbound_link', 'clicked the link'],
+  ['download', 'clicked the download'],
+]);
 /** What `count` means, where it is not views. @type {Record<string, string>} */
 const COUNTED = {
   events: 'Events',
+  outbound_links: 'Clicks',
+  downloads: 'Clicks',
   entry_pages: 'Sessions',
   exit_pages: 'Sessions',
   next_pages: 'Moves',
@@ -69,6 +82,10 @@ const HINTS = {
   campaigns: 'Tag your links with `utm_campaign`.',
   sources: 'Tag your links with `utm_source`.',
   mediums: 'Tag your links with `utm_medium`.',
+  events:
+    'With the site script, give a button or a form the attribute `data-tallyman="signup"`. With an SDK, call `capture` or `track`. A page can be a goal too: select it, and then “Use as goal”.',
+  outbound_links: 'The site script and posthog-js record clicks on links to other sites.',
+  downloads: 'The site script and posthog-js record clicks on links to files, such as PDFs.',
   next_pages: 'No session went on to another page.',
   previous_pages: 'No session came from another page.',
 };
@@ -91,25 +108,45 @@ const CONVERSION_COLUMN = {
 export const chosenList = (lists, params) =>
   lists.find(([key]) => key === params.get(lists[0][0])) ?? lists[0];
 
+/** The names of the goals among a request's filters. @param {Json} [filters] */
+export const goalsIn = (filters = {}) =>
+  [...GOALS.keys()].filter(
+    (name) => filters[name] && !filters[name].is_not && !filters[name].not_contains,
+  );
+
 /** How a list's rows get their conversion rates, if they have any, and a note that names the divisor. @param {Json} result @param {string} key */
-function conversionOf({ responses, baseline }, key) {
-  if (key !== 'events' && !baseline) return { addRates() {}, note: '' };
-  const unfiltered = (baseline?.responses ?? responses)[key];
-  const { persons } = unfiltered.current;
-  /** A row beyond the baseline's limit has no rate. Two samples could give one above 100. @param {Json} row */
-  function rate({ value, visitors }) {
-    const whole =
-      key === 'events'
-        ? persons
-        : unfiltered[key].find((/** @type {Json} */ row) => row.value === value)?.visitors;
+function conversionOf({ responses, goals = [] }, key) {
+  const isOfGoals = EVENT_CARD.some(([each]) => each === key);
+  if (!isOfGoals && goals.length === 0) return { addRates() {}, note: '' };
+  const persons = responses[key].all_persons ?? responses[key].current.persons;
+  /** With Compare, a row can come from a later request, and two samples could give a rate above 100. @param {Json} row */
+  function rate({ visitors, all_visitors: all }) {
+    const whole = isOfGoals ? persons : all;
     return visitors && whole ? Math.min(100, percentOf(visitors, whole)) : null;
   }
+  const deeds = goals.map((/** @type {string} */ name) => GOALS.get(name)).join(' and ');
   return {
     addRates(/** @type {Json[]} */ rows) {
       for (const row of rows) row.conversion_percent = rate(row);
     },
-    note: `Conv. is the share of ${key === 'events' ? `the ${count(persons, 'person')} with any event` : 'all the row’s visitors who sent the event'}.`,
+    note: `Conv. is the share of ${isOfGoals ? `the ${count(persons, 'person')} with any event` : `all the row’s visitors who ${deeds}`}.`,
   };
+}
+
+/** Makes the selected pages the goal. @param {View} view */
+function goalButton({ params, update }) {
+  const pages = params.getAll('filter.page');
+  const use = () => update({ 'filter.page': [], 'filter.goal_page': pages });
+  return pages.length > 0 && named('goal', button('Use as goal', use, 'goal'));
+}
+
+/** A list that was cut can hide more of them. @param {Json[]} rows @param {string} key @param {Json} [earlier] The earlier period's response. */
+function lostNote(rows, key, earlier) {
+  const lost = rows.filter(({ visitors, before }) => visitors === 0 && before > 0).length;
+  if (!earlier || lost === 0) return false;
+  const isLeast =
+    earlier.list_sizes[key] > earlier[key].length || rows.some(({ visitors }) => visitors === null);
+  return `${isLeast ? 'At least ' : ''}${count(lost, 'earlier row')} fell to zero.`;
 }
 
 /** @param {List[]} lists @param {View} view */
@@ -224,7 +261,6 @@ export function listCard(result, lists, view, remark) {
 
   const { current: period, list_sizes: sizes, [key]: listed } = result.responses[key];
   const total = sizes[key];
-  const lost = rows.filter(({ visitors, before }) => visitors === 0 && before > 0).length;
   const { shown, toggle } =
     key === 'events'
       ? foldedEvents(rows, view)
@@ -235,7 +271,7 @@ export function listCard(result, lists, view, remark) {
   const cut = total > listed.length ? `; the CSV has the top ${listed.length}${added}` : '';
   const notes = [
     total > ROWS_SHOWN && `${count(total, 'row')}${cut}.`,
-    lost > 0 && rows.length > ROWS_SHOWN && `${count(lost, 'earlier row')} fell to zero.`,
+    rows.length > ROWS_SHOWN && lostNote(rows, key, result.earlier?.responses[key]),
     shown.length > 0 && note,
     key === 'countries' && countriesNote(view.project),
     remark,
@@ -246,8 +282,9 @@ export function listCard(result, lists, view, remark) {
       'padded',
       shown.length > 0
         ? rankingTable(ranking, shown)
-        : empty('No events of your own', isShared ? '' : 'Send one with `posthog.capture`.'),
+        : empty('No events of your own', isShared ? '' : HINTS.events),
       toggle,
+      key === 'pages' && goalButton(view),
     ),
     h(
       'footer',

@@ -40,12 +40,16 @@ export const csvColumns = ({ filter, columns }) =>
  * @param {Ranking} ranking @param {Json[]} shown Some of its rows.
  * @param {(column: Column, index: number) => Element} [heading]
  */
-export function rankingTable({ filter, columns, update }, shown, heading = headingCell) {
+export function rankingTable({ filter, columns, rows, update }, shown, heading = headingCell) {
   const most = Math.max(1, ...shown.map(({ visitors }) => visitors));
   /** @param {string} value */
   function choose(value) {
     closeDialog();
-    update(filterChange({ scope: 'filter', name: filter, operator: 'is', values: [value] }));
+    // As a filter, / also matches /?p=12, and /? does not.
+    const isAmbiguous =
+      filter.endsWith('page') && rows.some((row) => row.value.startsWith(`${value}?`));
+    const values = [isAmbiguous ? `${value}?` : value];
+    update(filterChange({ scope: 'filter', name: filter, operator: 'is', values }));
   }
   /** @param {Json} row */
   const valueCell = ({ value, visitors }) =>
@@ -78,7 +82,7 @@ export function rankingTable({ filter, columns, update }, shown, heading = headi
   const [, ...figures] = columns;
   const table = h(
     'table',
-    { class: 'ranking' },
+    { class: figures.length > 3 ? 'ranking crowded' : 'ranking' },
     h(
       'thead',
       {},

@@ -40,6 +40,10 @@ def test_traffic_is_compared_and_explored(workdir):
     run_in_chromium(workdir, "traffic.mjs")
 
 
+def test_goals_links_and_the_guides_recipes(workdir):
+    run_in_chromium(workdir, "goals.mjs")
+
+
 def test_typed_text_erasures_and_downloads_do_what_they_say(workdir):
     run_in_chromium(workdir, "forms.mjs")
 
