@@ -117,7 +117,7 @@ static int check_for_rollback(struct task *t, struct err *e)
     return r == 0 && reconcile_rollbacks != t->all->rollbacks ? JOB_AGAIN : r;
 }
 
-/* Finishes the erasures at a step: those of a project, or with 0 all, whose `after` is lower. */
+/* Finishes the erasures at a step: those of a project, or with 0 all, whose replaced_s is lower. */
 static int finish_each(struct task *t, enum erasure_step step, int64_t project, int64_t below,
                        struct err *e)
 {
@@ -127,7 +127,7 @@ static int finish_each(struct task *t, enum erasure_step step, int64_t project, 
     while ((r = user_erasure_next(t->job->db, (struct erasure_steps){step, step}, x.id, &x, e)) ==
                0 &&
            x.id != 0) {
-        if ((project == 0 || x.project == project) && x.after < below) {
+        if ((project == 0 || x.project == project) && x.replaced_s < below) {
             r = erasure_conclude(t->job, &x, t->all->scrubbed_all, e);
         }
         if (r != 0 && r != ERR_GONE) {

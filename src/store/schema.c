@@ -148,6 +148,18 @@ static const char closed_uploads[] =
  * layout nor the links of daily IDs. */
 static const char events_stored_once[] = "";
 
+/* Beside the expiry of links, three values get their own columns. A deletion's files_after was a
+ * row of `meta`. An erasure's `after` also marked a pass at step 5, and was a time from step 7. */
+static const char own_columns[] = SCHEMA_LINK_EXPIRY
+    "ALTER TABLE project_deletions ADD COLUMN files_after INTEGER NOT NULL DEFAULT -1;"
+    "UPDATE project_deletions SET files_after = m.value FROM meta m"
+    " WHERE m.name = 'files_after_' || project;"
+    "DELETE FROM meta WHERE name GLOB 'files_after_*';"
+    "ALTER TABLE user_erasures ADD COLUMN in_pass INTEGER NOT NULL DEFAULT 0;"
+    "ALTER TABLE user_erasures ADD COLUMN replaced_s INTEGER NOT NULL DEFAULT 0;"
+    "UPDATE user_erasures SET in_pass = (step = 5 AND after = -1),"
+    " replaced_s = iif(step >= 7, after, 0), after = 0 WHERE step >= 4 AND after <> 0;";
+
 static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   version_2,
                                                   version_3,
@@ -184,7 +196,7 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   closed_uploads,
                                                   events_stored_once,
                                                   SCHEMA_IMPORTS,
-                                                  SCHEMA_LINK_EXPIRY};
+                                                  own_columns};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

@@ -960,7 +960,7 @@ MUTANTS = [
     ("erasure-only-hides", "an erasure leaves the bytes unless it is asked not to",
      [("src/api/operations/erase_user.c", "!physical->given || ", "")], ["erasure default"]),
     ("erasure-joins-a-running-pass", "an erasure is done by a pass that began before its tombstones",
-     [("src/store/mutations/erasure_pass.c", "(step <> ?3 OR after", "(?3 OR after")], ["erasure pass"]),
+     [("src/store/mutations/erasure_pass.c", "(step <> ?3 OR in_pass", "(?3 OR in_pass")], ["erasure pass"]),
     ("erasure-ignores-replaced-parts", "an erasure is done while an external ClickHouse keeps the old parts",
      [("src/events/cleanup/erasure_purge.c", "*now_s = MAX(*now_s, own_s);", "*now_s = 0;")], ["erasure parts"]),
     ("erasure-ignores-a-rollback", "an erasure is done although its rows are back",

@@ -1,16 +1,13 @@
-/* The column `after` is free once the searches have ended. At ERASURE_ROWS it marks the members,
- * because erasures that arrive there during a pass need the next one. From ERASURE_FREE_PAGES on,
- * it is the time by which an external ClickHouse had replaced the parts, or 0. */
+/* At ERASURE_ROWS, the column `in_pass` marks the members, because erasures that arrive there
+ * during a pass need the next one. Every change of an erasure's step clears it. */
 #include "store/mutations/erasure_pass.h"
 
 #include "store/projects/project_deletion.h"
 
-#define IN_PASS    "-1"
 #define UNFINISHED " WHERE finished_ms = 0 AND " PROJECT_IS_LIVE("project")
 #define AT_STEPS   UNFINISHED " AND step BETWEEN ?1 AND ?2"
 /* The + has SQLite use the index of unfinished erasures. ?3 is ERASURE_ROWS. */
-#define MEMBERS \
-    UNFINISHED " AND +project = ?1 AND step = ?2 AND (step <> ?3 OR after = " IN_PASS ")"
+#define MEMBERS UNFINISHED " AND +project = ?1 AND step = ?2 AND (step <> ?3 OR in_pass)"
 
 int erasure_pass_leader(struct sqlite3 *db, const struct erasure_pass *pass,
                         struct user_erasure *out, struct err *e)
@@ -44,14 +41,14 @@ int erasure_pass_count_unaware(struct sqlite3 *db, struct erasure_steps steps, c
 int erasure_pass_count_outlived(struct sqlite3 *db, int64_t oldest_s, int64_t *count, struct err *e)
 {
     return sql_numbers(
-        db, "SELECT count(*) FROM user_erasures" UNFINISHED " AND step = ?1 AND after < ?2",
+        db, "SELECT count(*) FROM user_erasures" UNFINISHED " AND step = ?1 AND replaced_s < ?2",
         SQL_ARGS(SQL_INT(ERASURE_LIFETIME), SQL_INT(oldest_s)), count, e);
 }
 
 int erasure_pass_begin(struct store *s, int64_t project, int64_t *count, struct err *e)
 {
     int r = sql_run(store_db(s),
-                    "UPDATE user_erasures SET after = " IN_PASS UNFINISHED
+                    "UPDATE user_erasures SET in_pass = 1" UNFINISHED
                     " AND +project = ?1 AND step = ?2",
                     SQL_ARGS(SQL_INT(project), SQL_INT(ERASURE_ROWS)), e);
 
@@ -63,8 +60,9 @@ int erasure_pass_move(struct store *s, const struct erasure_pass *pass, enum era
                       int64_t replaced_s, struct err *e)
 {
     return sql_run(store_db(s),
-                   "UPDATE user_erasures SET step = ?4, after = iif(?5, ?6, after)" MEMBERS
-                   " AND (after <> 0 OR NOT ?7)",
+                   "UPDATE user_erasures SET step = ?4, in_pass = 0,"
+                   " replaced_s = iif(?5, ?6, replaced_s)" MEMBERS
+                   " AND (replaced_s <> 0 OR NOT ?7)",
                    SQL_ARGS(SQL_INT(pass->project), SQL_INT(pass->step), SQL_INT(ERASURE_ROWS),
                             SQL_INT(to), SQL_INT(pass->step <= ERASURE_PARTS), SQL_INT(replaced_s),
                             SQL_INT(to == ERASURE_LIFETIME)),
@@ -74,9 +72,10 @@ int erasure_pass_move(struct store *s, const struct erasure_pass *pass, enum era
 int erasure_pass_send_back(struct store *s, struct erasure_steps steps, enum erasure_step to,
                            struct err *e)
 {
-    return sql_run(store_db(s),
-                   "UPDATE user_erasures SET step = ?3, waiting = '', blocked = 0" AT_STEPS,
-                   SQL_ARGS(SQL_INT(steps.first), SQL_INT(steps.last), SQL_INT(to)), e);
+    return sql_run(
+        store_db(s),
+        "UPDATE user_erasures SET step = ?3, in_pass = 0, waiting = '', blocked = 0" AT_STEPS,
+        SQL_ARGS(SQL_INT(steps.first), SQL_INT(steps.last), SQL_INT(to)), e);
 }
 
 int erasure_pass_set_waiting(struct store *s, struct erasure_steps steps, const char *waiting,

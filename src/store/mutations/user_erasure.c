@@ -33,10 +33,10 @@ static const struct sql_value values[] = {
 };
 static const struct sql_scope parts = {user_erasure_sql, values, NULL};
 
-#define SELECT_ERASURE                                                                         \
-    "SELECT id, project, requested_ms, finished_ms, version, revision, after, ids, other_ids," \
-    " rejected, queued, delivered, held, profiles, refusals, reassigned, step, whole,"         \
-    " physical, blocked, (SELECT name FROM projects p WHERE p.id = x.project), waiting,"       \
+#define SELECT_ERASURE                                                                            \
+    "SELECT id, project, requested_ms, finished_ms, version, revision, after, replaced_s, ids,"   \
+    " other_ids, rejected, queued, delivered, held, profiles, refusals, reassigned, step, whole," \
+    " physical, blocked, (SELECT name FROM projects p WHERE p.id = x.project), waiting,"          \
     " actor, reason, after_uuid, places, subject = zeroblob(16) FROM user_erasures x"
 
 /* ---- reading ---- */
@@ -56,7 +56,7 @@ static int read_erasure(void *ctx, struct sqlite3_stmt *row, struct err *e)
     const struct visit *visit = ctx;
     struct user_erasure x = {0};
     int64_t *const numbers[] = {&x.id,      &x.project,  &x.requested_ms, &x.finished_ms,
-                                &x.version, &x.revision, &x.after};
+                                &x.version, &x.revision, &x.after,        &x.replaced_s};
     int column = 0;
 
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {

@@ -90,8 +90,10 @@ struct user_erasure {
     int64_t id, project, requested_ms, finished_ms;
     int64_t version;        /* rises when the request is repeated */
     int64_t revision;       /* it waits for the project's deletions up to this one */
-    int64_t after;          /* the position of the search in SQLite; then see erasure_pass.c */
+    int64_t after;          /* the position of the search in SQLite */
     struct uuid after_uuid; /* the position in ClickHouse */
+    /* From ERASURE_FREE_PAGES on: when an external ClickHouse had replaced the parts, or 0. */
+    int64_t replaced_s;
     int64_t count[ERASED_COUNTS];
     enum erasure_step step;
     bool whole, physical;

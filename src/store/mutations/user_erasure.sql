@@ -21,7 +21,7 @@ RETURNING id
 -- A repeated request raises the version, so a step that began before it cannot overwrite the new search.
 -- name: save
 UPDATE user_erasures SET
-  step = :step, after = :after, after_uuid = :after_uuid, revision = :revision,
+  step = :step, in_pass = 0, after = :after, after_uuid = :after_uuid, revision = :revision,
   blocked = :blocked, waiting = :waiting, finished_ms = :finished_ms,
   ids = :ids, other_ids = :other_ids, rejected = :rejected, queued = :queued, delivered = :delivered, held = :held,
   profiles = :profiles, refusals = :refusals, reassigned = :reassigned

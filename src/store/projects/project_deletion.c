@@ -1,7 +1,5 @@
 /* Rows are removed in slices, so other projects keep their latency. Each slice leaves the counters
- * correct, so `verify` passes at any point of a deletion. Rows of `meta`:
- *
- *   files_after_PROJECT   see files_after in struct project_deletion */
+ * correct, so `verify` passes at any point of a deletion. */
 #include "store/projects/project_deletion.h"
 
 #include <stdio.h>
@@ -87,8 +85,7 @@ bool project_deletion_covers(const char *table)
     " project IN (SELECT project FROM artifact_projects),"                                 \
     " project IN (SELECT project FROM delivery_state)," PROJECT_IS_RESTORED("project") "," \
     REVIEW_HAS(REVIEW_DELETE, "project") "," REVIEW_HAS(REVIEW_ABANDON, "project") ","     \
-    " ifnull((SELECT value FROM meta WHERE meta.name = 'files_after_' || project), -1),"   \
-    REVIEW_HAS(DELETION_DISCARD, "project")                                                \
+    " files_after," REVIEW_HAS(DELETION_DISCARD, "project")                                \
     " FROM project_deletions"
 // clang-format on
 
@@ -143,33 +140,29 @@ static int run_for(struct store *s, int64_t project, const char *sql, struct err
 
 int project_deletion_begin(struct store *s, int64_t project, struct err *e)
 {
-    int r = sql_run(s->db,
-                    "REPLACE INTO project_deletions(project, name, step, error, requested_ms)"
-                    " SELECT id, name, '" DELETION_FIRST_STEP "', '', ?2 FROM projects"
-                    " WHERE id = ?1 AND " PROJECT_IS_LIVE("id"),
-                    SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms())), e);
+    int r =
+        sql_run(s->db,
+                "REPLACE INTO project_deletions(project, name, step, error, requested_ms,"
+                " files_after) SELECT id, name, '" DELETION_FIRST_STEP "', '', ?2, 0 FROM projects"
+                " WHERE id = ?1 AND " PROJECT_IS_LIVE("id"),
+                SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms())), e);
 
     if (r != 0 || sqlite3_changes(s->db) == 0) {
         return r;
     }
-    r = run_for(s, project, "REPLACE INTO meta VALUES('files_after_' || ?1, 0)", e);
-    r = r != 0 ? r : review_carry_exports(s->db, project, 0, e);
+    r = review_carry_exports(s->db, project, 0, e);
     r = r != 0 ? r : run_for(s, project, "DELETE FROM pipelines WHERE project = ?1", e);
     return r != 0 ? r : run_for(s, project, "DELETE FROM keys WHERE project = ?1", e);
 }
 
 int project_deletion_save(struct store *s, struct project_deletion *d, struct err *e)
 {
-    int r = sql_run(s->db, "UPDATE meta SET value = ?2 WHERE name = 'files_after_' || ?1",
-                    SQL_ARGS(SQL_INT(d->project), SQL_INT(d->files_after)), e);
-
-    if (r != 0) {
-        return r;
-    }
-    return sql_run(s->db, "UPDATE project_deletions SET step = ?2, error = ?3 WHERE project = ?1",
-                   SQL_ARGS(SQL_INT(d->project), SQL_TEXT(slice_cstr(d->step)),
-                            SQL_TEXT(slice_cstr(d->error))),
-                   e);
+    return sql_run(
+        s->db,
+        "UPDATE project_deletions SET step = ?2, error = ?3, files_after = ?4 WHERE project = ?1",
+        SQL_ARGS(SQL_INT(d->project), SQL_TEXT(slice_cstr(d->step)), SQL_TEXT(slice_cstr(d->error)),
+                 SQL_INT(d->files_after)),
+        e);
 }
 
 /* ---- removal ---- */
@@ -266,7 +259,6 @@ int project_deletion_finish(struct store *s, struct project_deletion *d, struct 
     s->person_version = 0; /* the next one must be later than finished_ms */
     r = r != 0 ? r : run_for(s, project, "DELETE FROM receipts_pruned WHERE project = ?1", e);
     r = r != 0 ? r : run_for(s, project, "DELETE FROM artifact_projects WHERE project = ?1", e);
-    r = r != 0 ? r : run_for(s, project, "DELETE FROM meta WHERE name = 'files_after_' || ?1", e);
     r = r != 0 ? r : review_end(s->db, project, e);
     r = r != 0 ? r : node_state_note_erasure(s->db, e);
     r = r != 0 ? r : run_for(s, project, "DELETE FROM projects WHERE id = ?1", e);
@@ -275,7 +267,8 @@ int project_deletion_finish(struct store *s, struct project_deletion *d, struct 
     }
     return sql_run(
         s->db,
-        "UPDATE project_deletions SET finished_ms = ?2, purged_below = ?3 WHERE project = ?1",
+        "UPDATE project_deletions SET finished_ms = ?2, purged_below = ?3, files_after = -1"
+        " WHERE project = ?1",
         SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms()),
                  SQL_INT(d->abandons_events ? -1 : s->next_id)),
         e);

@@ -24,7 +24,7 @@ struct project_deletion {
     bool restored, reviewed, abandons_events; /* review.h */
     bool discards_files; /* it deletes local copies without a check; decided as in review.h */
     /* It deletes the files accepted after this Unix time, which its first step sets.
-     * -1: none, because a release before 0.12.0 began it. */
+     * -1: none, because it has finished or a release before 0.12.0 began it. */
     int64_t files_after;
     int64_t receipts_below;        /* for receipts_flush */
     int64_t marks_cleared_through; /* a version in identity_dirty; reload after a failed job */

@@ -12,6 +12,7 @@ import pytest
 
 from capture_kit import serving
 from conftest import BINARY
+from mutation_client import UNDO_SCHEMA_37
 from waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.no_engine
@@ -175,7 +176,7 @@ def test_a_project_enriched_before_the_upgrade_uses_zones():
         with contextlib.closing(sqlite3.connect(server.data / "tallyman.sqlite")) as db:
             db.executescript("ALTER TABLE enriched_projects DROP from_zone; DROP TABLE imports;"
                              "DROP TABLE import_ranges; ALTER TABLE receipts_pruned DROP freed;"
-                             "PRAGMA user_version = 32")
+                             f"{UNDO_SCHEMA_37} PRAGMA user_version = 32")
         server.start()
         server.cli("project", "set", renewed.name, "--enrich", check=0)
         server.cli("project", "set", untouched.name, "--timezone", "Asia/Tokyo", check=0)

@@ -7,7 +7,7 @@ import pytest
 from both_engines import EAGER, serving
 from clickhouse_faults import Snapshot, lose_parts
 from conftest import tallyman
-from mutation_client import TABLE, edit_database
+from mutation_client import TABLE, UNDO_SCHEMA_37, edit_database
 from person_client import event
 from shard_site import Site, remove_old_parts_soon, uuids
 from waiting import wait_for
@@ -318,7 +318,8 @@ def test_events_from_before_the_upgrade_are_counted_from_clickhouse(server):
                               "CREATE TABLE saved_queries(project, name, updated_ms, sql); "
                               "ALTER TABLE keys DROP sources; ALTER TABLE enriched_projects DROP from_zone; "
                               "DROP TABLE imports; DROP TABLE import_ranges; ALTER TABLE receipts_pruned DROP freed; "
-                              "ALTER TABLE project_deletions DROP returned; PRAGMA user_version = 27")
+                              "ALTER TABLE project_deletions DROP returned;"
+                              f"{UNDO_SCHEMA_37} PRAGMA user_version = 27")
         server.start()
         check_clean(site)
 

@@ -10,6 +10,9 @@ from waiting import wait_for
 TABLE = "tallyman.events_v2"
 MONTH_START_MS = 1_748_736_000_000  # 2025-06-01 00:00 UTC
 
+UNDO_SCHEMA_37 = ("ALTER TABLE person_ids DROP expires; ALTER TABLE project_deletions DROP files_after;"
+                  "ALTER TABLE user_erasures DROP in_pass; ALTER TABLE user_erasures DROP replaced_s;")
+
 
 def edit_database(server, sql):
     """Changes tallyman.sqlite of a stopped server."""

@@ -1,5 +1,7 @@
 /* Versions: a new file, a file of version 1, newer and foreign ones; derived tables gone. */
+#include "store/db.h"
 #include "store/destination/settings.h"
+#include "store/schema.h"
 #include "tests/unit/store/store_kit.h"
 
 /* What version 1 was, frozen here; and some rows of it. */
@@ -180,6 +182,36 @@ static void test_forward_from_3(void **state)
     (void)state;
 }
 
+/* Deletions and erasures that are under way keep their state. */
+static void test_forward_from_36(void **state)
+{
+    static const char rows[] =
+        "INSERT INTO project_deletions(project, name, step, error, requested_ms)"
+        " VALUES(1, 'a', 'uploads', '', 1), (11, 'b', 'uploads', '', 1), (2, 'c', '', '', 1);"
+        "INSERT INTO meta VALUES('files_after_11', 1700), ('files_after_2', 0);"
+        "INSERT INTO user_erasures(step, after, project, subject, whole, physical, actor, reason,"
+        " requested_ms) SELECT *, 1, x'', 1, 1, '', '', 1"
+        " FROM (VALUES(1, 42), (4, -1), (5, 0), (5, -1), (7, 1800), (8, 0), (10, 1900));";
+    static const char is_kept[] =
+        "SELECT (SELECT group_concat(project || ':' || files_after, ' ') FROM"
+        " (SELECT * FROM project_deletions ORDER BY project)) = '1:-1 2:0 11:1700'"
+        " AND (SELECT group_concat(printf('%d/%d/%d', after, in_pass, replaced_s), ' ')"
+        " FROM user_erasures) = '42/0/0 0/0/0 0/0/0 0/1/0 0/0/1800 0/0/0 0/0/1900'"
+        " AND NOT EXISTS(SELECT 1 FROM meta WHERE name GLOB 'files_after_*')";
+    struct sqlite3 *db = nullptr;
+    struct err e = {};
+    int64_t version = 0, kept = 0;
+
+    assert_int_equal(sqlite3_open(":memory:", &db), SQLITE_OK);
+    assert_int_equal(schema_migrate(db, &version, 36, &e), 0);
+    assert_int_equal(db_exec(db, rows, &e), 0);
+    assert_int_equal(schema_migrate(db, &version, 37, &e), 0);
+    assert_int_equal(db_number(db, is_kept, 0, &kept, &e), 0);
+    assert_int_equal(kept, 1);
+    sqlite3_close(db);
+    (void)state;
+}
+
 /* A migration that fails leaves the file at the version it had. */
 static void test_forward_undone(void **state)
 {
@@ -290,7 +322,7 @@ int main(void)
         cmocka_unit_test(test_forward_from_1), cmocka_unit_test(test_forward_undone),
         cmocka_unit_test(test_forward_from_2), cmocka_unit_test(test_forward_from_3),
         cmocka_unit_test(test_new_file),       cmocka_unit_test(test_refused),
-        cmocka_unit_test(test_backfill),
+        cmocka_unit_test(test_backfill),       cmocka_unit_test(test_forward_from_36),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -287,8 +287,7 @@ static void test_sink_of_a_project(void **state)
     run_sql(STORE_FILE,
             "CREATE TABLE artifact_projects(project INTEGER PRIMARY KEY,"
             " sink TEXT NOT NULL, directory TEXT NOT NULL, settings TEXT DEFAULT '{}') STRICT;"
-            "CREATE TABLE project_deletions(project, step, finished_ms); CREATE TABLE meta(name, "
-            "value);"
+            "CREATE TABLE project_deletions(project, step, finished_ms, files_after);"
             "INSERT INTO projects VALUES(1, 'demo'), (2, 'bare'), (3, 'bad'), (4, 'odd');"
             "INSERT INTO artifact_projects(project, sink, directory)"
             " VALUES(1, 'directory', '/a place'),"

@@ -702,8 +702,7 @@ static void make_project(const struct world *w, bool remove)
                      "CREATE TABLE projects(id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE);"
                      "CREATE TABLE artifact_projects(project INTEGER PRIMARY KEY, sink TEXT NOT"
                      " NULL, directory TEXT NOT NULL, settings TEXT NOT NULL) STRICT;"
-                     "CREATE TABLE project_deletions(project, step, finished_ms);"
-                     "CREATE TABLE meta(name, value);"
+                     "CREATE TABLE project_deletions(project, step, finished_ms, files_after);"
                      "INSERT INTO projects VALUES(1, 'demo');"
                      "INSERT INTO artifact_projects VALUES(1, 'directory', '/a place', '{}')",
                      NULL, NULL, NULL),
