@@ -135,6 +135,14 @@ def test_the_tour_ends_with_the_link_although_npm_fails(checkout):
     assert "chain head" in checkout.shown and "/console/#" in checkout.shown
 
 
+def test_the_visits_are_sent_until_that_has_succeeded_once(checkout):
+    for program, code in ("process.exit(1)", 1), ("console.log(7)", 0), ("process.exit(1)", 0):
+        (checkout.path / "scripts/sample-visits.mjs").write_text(program)
+        checkout.start(ENGINE="0", ONCE="1")
+        assert checkout.end() == code, checkout.shown
+        assert ("7 sample events" in checkout.shown) == ("7" in program)
+
+
 @pytest.mark.parametrize("args", [(), ("demo",)], ids=["run", "demo"])
 def test_a_server_with_paused_deliveries_keeps_running_and_the_remedy_works(checkout, args):
     def tallyman(line):
