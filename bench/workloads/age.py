@@ -1,9 +1,9 @@
 """The costs of a small site that is years old.
 
-    [STEPS='days backup idle night week'] [BASELINE=BIN] python3 -m bench.workloads.age BUILD
+    [STEPS='pages days backup idle night week'] [BASELINE=BIN] python3 -m bench.workloads.age BUILD
 
 The step `days` compares three years with the same events in a tenth of the days. They are generated inside the engine,
-with one part for each day. age_files.py and age_nights.py have the other steps.
+with one part for each day. default_pages.py, age_files.py and age_nights.py have the other steps.
 """
 
 import contextlib
@@ -15,9 +15,9 @@ import subprocess
 import sys
 
 from bench.peers.engine_server import Server, data_directory, serve
-from bench.workloads import age_files, age_nights
+from bench.workloads import age_files, age_nights, default_pages
 
-ALL_STEPS = "days backup idle night week"
+ALL_STEPS = "pages days backup idle night week"
 DAYS = int(os.environ.get("DAYS", 1100 if os.environ.get("SMOKE", "0") == "0" else 40))
 EVENTS = 30 * DAYS
 KEPT_DAYS = 10
@@ -98,6 +98,8 @@ def main(build: pathlib.Path) -> None:
     steps = os.environ.get("STEPS", ALL_STEPS).replace(",", " ").split()
     if not steps or set(steps) - set(ALL_STEPS.split()):
         sys.exit(f"STEPS takes some of: {ALL_STEPS}")
+    if "pages" in steps:
+        default_pages.run(build)
     if "days" in steps:
         compare_days(build)
     if "backup" in steps or "idle" in steps:

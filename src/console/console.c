@@ -5,6 +5,7 @@
 #define FILES(X) \
     X(analysis, js) \
     X(api, js) \
+    X(catalog, js) \
     X(chart, js) \
     X(charts, css) \
     X(components, css) \

@@ -16,7 +16,12 @@ export const shows = (locator, expected) => until(expected.join(), async () => {
   return true;
 });
 const metrics = (...expected) => shows(page.locator('.metrics .value'), expected);
-export const choose = (label, value) => page.getByRole('combobox', { name: label }).selectOption(value);
+// A menu loads its properties when it gets the focus.
+export async function choose(label, value) {
+  const menu = page.getByRole('combobox', { name: label });
+  await menu.focus();
+  await menu.selectOption(value);
+}
 export async function addFilter(opener, property, condition, ...values) {
   await click(opener);
   if (property.profile) {

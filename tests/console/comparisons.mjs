@@ -39,6 +39,9 @@ export function comparisonTests() {
     await click('Add event');
     await choose('Event 2', MARKUP);
     await totals('order', '3', '2', MARKUP, '1', '1');
+    assert.deepEqual((await options('Break down by')).slice(-4), ['Operating system', 'Profile value…', 'Other property…', 'Loading properties…']);
+    await page.getByRole('combobox', { name: 'Break down by' }).focus();
+    await page.getByText('Loading properties…').first().waitFor({ state: 'detached' });
     assert.deepEqual((await options('Break down by')).slice(-7),
       ['Browser', 'Operating system', 'Clicked text', 'amount', '$lib', 'Profile value…', 'Other property…']);
     await addBound('Add filter', 'is at least', '130');

@@ -81,7 +81,13 @@ async function visit({ url, sent }) {
 const column = (at) => page.locator(`.totals td:nth-child(${at})`);
 const offered = page.locator('.examples a');
 
+async function showExamples() {
+  await page.locator('.result .made').waitFor();
+  if (await page.getByRole('button', { name: 'Show examples' }).isVisible()) await click('Show examples');
+}
+
 async function example(label, headings, expected) {
+  await showExamples();
   await follow(label);
   await shows(page.locator('.result h2'), [label]);
   await shows(page.locator('.totals th'), headings);
@@ -112,7 +118,16 @@ export function exampleTests() {
     });
     await post('/batch', { api_key: await server.project('blog'), batch: [left('/', 0.2), left('/', 0.3814), left('/rare', 1)] });
     await server.cli('wait');
+    const catalogs = [];
+    const note = (request) => request.url().includes('/catalog') && catalogs.push(request.url().includes('names_only'));
+    page.on('request', note);
     await open('projects/blog/trends');
+    await shows(column(2), ['3']);
+    assert.deepEqual(catalogs, [true], 'the page does not ask for properties');
+    await click('Show examples');
+    await offered.first().waitFor();
+    page.off('request', note);
+    assert.deepEqual(catalogs, [true, false]);
     await shows(offered, ['Scroll depth']);
     await follow('Scroll depth');
     await shows(column(1), ['/', '/rare']);
@@ -142,12 +157,15 @@ export function exampleTests() {
     await server.cli('wait');
     await open('projects/imported/trends');
     await shows(column(2), ['4']);
+    await click('Show examples');
+    await see('No example fits the recent events.');
     assert.equal(await offered.count(), 0);
   });
 
   test('the examples show scroll depth, outbound links and downloads', async (t) => {
     await visit(await startSite(t, 'shop', sitePage));
     await open('projects/shop/trends?days=7');
+    await click('Show examples');
     await shows(offered, ['Scroll depth', 'Outbound links', 'Downloads']);
     await example('Scroll depth', ['Page that was left', 'Mean', 'Persons', 'Events', 'Values'], { '/': '25%', '/pricing': '100%' });
     await example('Outbound links', ['Outbound link', 'Events', 'Persons'],

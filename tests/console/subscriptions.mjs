@@ -203,6 +203,7 @@ export function subscriptionTests() {
 
   test('revenue is credited to the first visit, and trends and cohorts count accounts', async () => {
     await open('projects/saas/trends?days=90');
+    await click('Show examples');
     await follow('Revenue by source');
     await shows(page.locator('.totals td:nth-child(-n + 3)'), ['Search', '1,250', '25', 'Social', '500', '10']);
     await choose('Count by', 'Account: company');

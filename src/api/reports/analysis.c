@@ -396,6 +396,7 @@ void analysis_put_statement(struct call *call)
         struct report_plan plan = a->plan;
 
         plan.share = plan.source == FROM_VISITS ? 1 : plan.share;
+        plan.earliest_day = 0; /* it may be run later, or for another period */
         query_report_put(&sql, &a->report, &plan, NULL);
     }
     call->out->failed |= sql.failed;

@@ -180,9 +180,11 @@ function whenVisible(action, signal) {
  * @param {string} page.operation
  * @param {(params: URLSearchParams) => Json} page.request Its fields other than the period and the filters.
  * @param {(params: URLSearchParams) => Json} [page.unsaved] Further fields for `load`, which a saved report does not keep.
- * @param {Omit<Parameters<typeof askFilter>[2], 'title'>} page.filters
+ * @param {Omit<Parameters<typeof askFilter>[2], 'title'> & { prepare?: () => Promise<unknown> }} page.filters
  * @param {typeof report} [page.load] Replaces the single request.
  * @param {() => Promise<unknown>} [page.reloadChoices] On Refresh, loads again what the controls offer.
+ * @param {(drawControls: () => void) => void} [page.watchChoices] Gets what to call when the controls offer more.
+ * @param {(params: URLSearchParams) => Promise<unknown> | false} [page.prepare] Loads what `request` needs.
  * @param {Content} [page.status] Shown in the toolbar.
  * @param {(params: URLSearchParams, update: Update) => Element[]} [page.options] Shown before the period.
  * @param {(params: URLSearchParams, update: Update) => Content} [page.controls]
@@ -255,6 +257,7 @@ export function analysis(signal, project, page) {
     try {
       if (fresh) await startAfresh(current);
       if (awaitsSaved()) await checkSaved(current);
+      if (page.prepare) await page.prepare(routeParams());
       if (current.aborted) return;
       const params = routeParams();
       const request = { ...requestOf(params), ...page.unsaved?.(params) };
@@ -295,13 +298,16 @@ export function analysis(signal, project, page) {
 
   function drawControls() {
     const params = routeParams();
-    const addFilter = () =>
+    async function addFilter() {
+      await page.filters.prepare?.();
+      if (signal.aborted) return;
       askFilter(
         signal,
         project,
         { title: 'Add a filter', profiles: !isShared, ...page.filters },
-        (filter) => update(filterAddition(params, filter)),
+        (filter) => update(filterAddition(routeParams(), filter)),
       );
+    }
     const picker = periodPicker(signal, project, page.operation, params, update);
     if (page.options) picker.prepend(...page.options(params, update));
     picker.append(
@@ -341,6 +347,7 @@ export function analysis(signal, project, page) {
     load();
   }
 
+  page.watchChoices?.(drawControls);
   if (!awaitsSaved()) drawControls(); // the stored settings would replace a change
   load();
   return [controls, output];

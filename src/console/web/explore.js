@@ -1,70 +1,22 @@
-// What trends, funnels and retention share: the catalog of events and properties, and breakdowns.
+// What trends, funnels and retention share: choices of events and properties, and breakdowns.
 import { analysis, hintNote, noEventsYet } from './analysis.js';
 import { isShared } from './api.js';
+import { completeForMenu, emptyCatalog, loadNames, offeringProperties } from './catalog.js';
 import { SERIES_MAX, groupBy } from './chart.js';
 import { button, field, named, notice, select } from './components.js';
 import { ask } from './dialog.js';
-import { div } from './dom.js';
+import { div, h } from './dom.js';
 import { nameSelect } from './fields.js';
 import { profileLabel, profileNameField, valueLabel } from './filters.js';
 import { capitalize, count } from './format.js';
 import { intervalOf } from './period.js';
-import { eventCatalog, report } from './reports.js';
-import { VITALS } from './units.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./analysis.js').Update} Update */
-/**
- * @typedef {object} Catalog
- * @property {AbortSignal} signal
- * @property {string} project
- * @property {string[]} names Of events.
- * @property {import('./filters.js').Labels} labels Of properties.
- * @property {(events: string[]) => string[]} numbers Those events' properties that may hold numbers, also as text.
- * @property {(events: string[], property: string) => boolean} has Whether one of those events has that property.
- * @property {string[]} accounts The properties that name a group.
- * @property {(name: string) => Promise<Json[]>} suggest
- */
+/** @typedef {import('./catalog.js').Catalog} Catalog */
 
 /** The most values of a breakdown that the server returns. */
 export const VALUES_MAX = 100;
-const CATALOG_DAYS = 90;
-/** The properties that reports:read may use. */
-const SHARED_LABELS = new Map(
-  Object.entries({
-    $page: 'Page',
-    $host: 'Host',
-    $referring_domain: 'Referring domain',
-    utm_campaign: 'Campaign',
-    utm_source: 'Source',
-    utm_medium: 'Medium',
-    $geoip_country_code: 'Country',
-    $device_type: 'Device',
-    $browser: 'Browser',
-    $os: 'Operating system',
-  }),
-);
-
-/** Labels of the properties that need query:read. */
-const OTHER_LABELS = new Map(
-  Object.entries({
-    $el_text: 'Clicked text',
-    $elements_chain: 'Clicked element',
-    $external_click_url: 'Outbound link',
-    $prev_pageview_pathname: 'Page that was left',
-    $prev_pageview_duration: 'Seconds on the page',
-    $prev_pageview_max_scroll_percentage: 'Scroll depth (0 to 1)',
-  }),
-);
-for (const [name, { label }] of VITALS) OTHER_LABELS.set(name, label);
-
-/** The properties that the server derives, each with its label and the property that it reads. */
-const DERIVED = [
-  { name: '$error', label: 'Error', source: '$exception_list' },
-  { name: '$download', label: 'Downloaded file', source: '$elements_chain' },
-];
-/** @param {typeof DERIVED} properties @returns {[string, string][]} */
-const labelsOf = (properties) => properties.map(({ name, label }) => [name, label]);
 
 /** These can be a breakdown, but not a filter. */
 export const ORIGIN_LABELS = new Map([
@@ -85,94 +37,6 @@ export const TIME_UNITS = new Map([
   ['$week', 'week'],
   ['$month', 'month'],
 ]);
-
-/** Segment's groups have no type, so any name reads them. @param {Json[]} events Of the catalog. */
-function groupTypes(events) {
-  const types = [...new Set(events.flatMap(({ group_types: own = [] }) => own))].sort();
-  return types.length === 0 && events.some(({ type }) => type === 'group')
-    ? ['segment_group']
-    : types;
-}
-
-/** A shared link cannot read the catalog, so it takes its names from the traffic report. @param {AbortSignal} signal @param {string} project @returns {Promise<Catalog>} */
-async function loadCatalog(signal, project) {
-  /** @type {Json | undefined} */
-  let traffic;
-  /** @param {number} days */
-  const loadTraffic = (days) =>
-    report(project, 'traffic', { days, interval: 'month', limit: 100 }, signal);
-  /** @param {number} days @returns {Promise<Json[]>} */
-  async function load(days) {
-    if (!isShared) return (await eventCatalog(project, days, signal)).events;
-    traffic = await loadTraffic(Math.min(days, 3660));
-    return [...(traffic.current.views ? [{ value: '$pageview' }] : []), ...traffic.events].map(
-      ({ value }) => ({ name: value, properties: [] }),
-    );
-  }
-  const recent = await load(CATALOG_DAYS);
-  const events = recent.length ? recent : await load(36500);
-  // The SDK adds about a hundred properties, which would bury the project's own.
-  const ownFirst = (/** @type {string} */ a, /** @type {string} */ b) =>
-    Number(a.startsWith('$')) - Number(b.startsWith('$'));
-  /** @param {string[]} chosen Names of events; none means all. @returns {Json[]} */
-  const propertiesOf = (chosen) =>
-    events
-      .filter(({ name, type }) => chosen.length === 0 || chosen.includes(name || type))
-      .flatMap(({ properties }) => properties);
-  /** @type {Catalog['has']} */
-  const has = (chosen, property) => propertiesOf(chosen).some(({ name }) => name === property);
-  /** @param {string[]} types @param {string[]} [chosen] */
-  const ofTypes = (types, chosen = []) =>
-    [
-      ...new Set(
-        propertiesOf(chosen)
-          .filter(({ type }) => types.includes(type))
-          .map(({ name }) => name),
-      ),
-    ]
-      .filter(Boolean)
-      .sort()
-      .sort(ownFirst);
-  const sent = ofTypes(['string', 'number', 'boolean', 'mixed']);
-  // Reports also take the shared properties from Segment's context, which the catalog does not list.
-  const labels = new Map([
-    ...SHARED_LABELS,
-    ...[...OTHER_LABELS].filter(([name]) => sent.includes(name)),
-    ...labelsOf(DERIVED.filter(({ source }) => has([], source))),
-  ]);
-  const types = groupTypes(events);
-  for (const type of types) labels.set(`$groups.${type}`, `Group: ${type}`);
-  for (const name of sent) labels.set(name, labels.get(name) ?? name);
-  return {
-    signal,
-    project,
-    names: [...new Set(events.map(({ name, type }) => name || type))],
-    labels: isShared ? SHARED_LABELS : labels,
-    numbers: (chosen) =>
-      [
-        ...ofTypes(['number', 'mixed'], chosen),
-        ...ofTypes(['string'], chosen).filter((name) => !name.startsWith('$')),
-      ].sort(ownFirst),
-    has,
-    accounts: types.map((type) => `$groups.${type}`),
-    suggest: async (name) => (name === '$page' ? (traffic ??= await loadTraffic(30)).pages : []),
-  };
-}
-
-/**
- * Enough to draw a result without its controls.
- * @param {AbortSignal} signal @param {string} project @returns {Catalog}
- */
-export const emptyCatalog = (signal, project) => ({
-  signal,
-  project,
-  names: [],
-  labels: new Map([...SHARED_LABELS, ...OTHER_LABELS, ...labelsOf(DERIVED)]),
-  numbers: () => [],
-  has: () => false,
-  accounts: [],
-  suggest: async () => [],
-});
 
 /** @param {string} label @param {Parameters<typeof select>} args */
 export const choice = (label, ...args) => field(label, named(label, select(...args)));
@@ -203,14 +67,15 @@ export const intervalChoice = (params, update, interval = intervalOf(params)) =>
  * @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update
  * @param {string[][]} [own] The options that only this kind of report has.
  */
-export function breakdownChoice({ signal, project, labels }, params, update, own = []) {
+export function breakdownChoice(catalog, params, update, own = []) {
+  const { signal, project, labels } = catalog;
   const [property, profile] = [params.get('breakdown'), params.get('profile')];
   const options = new Map([['', 'Nothing']]);
   for (const [value, label] of own) options.set(value, label);
   for (const [name, label] of [...ORIGIN_LABELS, ...labels])
     options.set(`breakdown=${name}`, label);
-  if (property)
-    options.set(`breakdown=${property}`, options.get(`breakdown=${property}`) ?? property);
+  if (property && !options.has(`breakdown=${property}`))
+    options.set(`breakdown=${property}`, labels.get(property) ?? property);
   if (profile) options.set(`profile=${profile}`, profileLabel(profile));
   if (!isShared) options.set('ask', 'Profile value…');
   const none = { profile: '', breakdown: '', by: '' };
@@ -236,23 +101,33 @@ export function breakdownChoice({ signal, project, labels }, params, update, own
   const control = isShared
     ? select([...options], current ?? '', change)
     : nameSelect('property', [...options], current ?? '', change, (name) => `breakdown=${name}`);
-  return field('Break down by', named('breakdown', control));
+  return offeringProperties(catalog, field('Break down by', named('breakdown', control)));
 }
 
-/** Offered if the project has groups. @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update */
-export function countChoice({ accounts }, params, update) {
+/** Only the properties tell whether the project has groups. @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update */
+export function countChoice(catalog, params, update) {
   const current = params.get('accounts') ?? '';
-  const names = [...new Set(['', ...accounts, current])];
-  return (
-    names.length > 1 &&
-    choice(
-      'Count by',
-      names.map((name) => [name, name ? `Account: ${name.replace('$groups.', '')}` : 'Person']),
-      current,
-      (name) => update({ accounts: name }),
-    )
+  const names = [...new Set(['', ...catalog.accounts, current])];
+  if (isShared && names.length === 1) return null;
+  const control = choice(
+    'Count by',
+    names.map((name) => [name, name ? `Account: ${name.replace('$groups.', '')}` : 'Person']),
+    current,
+    (name) => update({ accounts: name }),
   );
+  if (catalog.isComplete && names.length === 1)
+    control.querySelector('select')?.append(h('option', { disabled: true }, 'No recent groups'));
+  return offeringProperties(catalog, control);
 }
+
+/** The fields of askFilter that offer an event's properties. @param {Catalog} catalog */
+export const filterChoices = (catalog) => ({
+  get labels() {
+    return catalog.labels;
+  },
+  suggest: (/** @type {string} */ name) => catalog.suggest(name),
+  prepare: () => completeForMenu(catalog),
+});
 
 /** What the report counts. @param {URLSearchParams} params */
 export const nounOf = (params) => (params.has('accounts') ? 'account' : 'person');
@@ -325,20 +200,16 @@ const unknownEvents = ({ names }, params) =>
 export const withCatalog =
   (page) =>
   async (signal, { id }) => {
-    const catalog = await loadCatalog(signal, id);
+    const catalog = emptyCatalog(signal, id);
+    await loadNames(catalog);
     if (catalog.names.length === 0)
       return noEventsYet(id, 'This page works with the events that you send.');
     const view = page(catalog);
-    const offered = () => ({ labels: catalog.labels, suggest: catalog.suggest });
-    const filters = { ...offered(), numeric: !isShared, note: view.filterNote };
     return analysis(signal, id, {
       ...view,
-      filters,
-      async reloadChoices() {
-        const latest = await loadCatalog(signal, id);
-        if (latest.names.length > 0) Object.assign(catalog, latest); // a funnel needs a name
-        Object.assign(filters, offered());
-      },
+      filters: Object.assign(filterChoices(catalog), { numeric: !isShared, note: view.filterNote }),
+      reloadChoices: () => loadNames(catalog),
+      watchChoices: (drawControls) => (catalog.oncomplete = drawControls),
       render: (result, params, update, request) =>
         [
           hintNote(result, doubtsNames(result) ? unknownEvents(catalog, params) : []),

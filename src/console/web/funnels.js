@@ -1,4 +1,5 @@
 // The funnel report and the editor of its steps.
+import { completeForMenu } from './catalog.js';
 import { button, choiceField, named, textField } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
@@ -55,15 +56,19 @@ function stepRemoval(params, steps, removed) {
 }
 
 /** @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update @param {string[]} steps @param {number} at */
-function stepEditor({ signal, project, names, labels, suggest }, params, update, steps, at) {
+function stepEditor(catalog, params, update, steps, at) {
+  const { signal, project, names, labels, suggest } = catalog;
   const title = `Filter step ${at + 1}`;
-  const addFilter = () =>
+  async function addFilter() {
+    await completeForMenu(catalog);
+    if (signal.aborted) return;
     askFilter(
       signal,
       project,
       { title, labels, suggest, numeric: true, scope: `step${at + 1}` },
       (filter) => update({ step: steps, ...filterAddition(params, filter) }),
     );
+  }
   return div(
     'step',
     nameChoice(`Step ${at + 1}`, 'event', names, steps[at], (name) =>
@@ -72,10 +77,7 @@ function stepEditor({ signal, project, names, labels, suggest }, params, update,
     div(
       'row',
       filterChips(stepFilters(params, at), labels, update),
-      named(
-        title,
-        h('button', { type: 'button', 'aria-label': title, onclick: addFilter }, 'Filter'),
-      ),
+      named(title, Object.assign(button('Filter', addFilter), { ariaLabel: title })),
     ),
     steps.length > 2 &&
       h(

@@ -76,9 +76,12 @@ export async function trafficReport(project, fields, lists, signal) {
   return known;
 }
 
-/** The catalog of events, up to a minute old. @param {string} project @param {number} days @param {AbortSignal} signal */
-export const eventCatalog = (project, days, signal) =>
-  recent.get(JSON.stringify([project, 'catalog', days]), async () => {
-    const value = await api(`${projectPath(project)}/catalog`, { query: { days }, signal });
+/**
+ * The catalog of events, up to a minute old.
+ * @param {string} project @param {{ days: number, names_only?: boolean }} query @param {AbortSignal} signal
+ */
+export const eventCatalog = (project, query, signal) =>
+  recent.get(JSON.stringify([project, 'catalog', query]), async () => {
+    const value = await api(`${projectPath(project)}/catalog`, { query, signal });
     return { value, keep: value.events.length > 0 };
   });

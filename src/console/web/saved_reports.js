@@ -9,10 +9,11 @@ import {
 } from './analysis.js';
 import { api, canSave } from './api.js';
 import { SERIES_MAX } from './chart.js';
+import { emptyCatalog } from './catalog.js';
 import { button, empty, failure, link } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
-import { emptyCatalog, omitted, withoutAccount } from './explore.js';
+import { omitted, withoutAccount } from './explore.js';
 import { describe, filtersIn } from './filters.js';
 import { capitalize, span } from './format.js';
 import { funnelCards } from './funnel_results.js';

@@ -1,5 +1,6 @@
 // Links to trends of revenue, and of what PostHog's SDKs record by themselves.
 import { isShared } from './api.js';
+import { button, named } from './components.js';
 import { div, h } from './dom.js';
 import { addDays, daysOf, intervalOf, withPeriodOf } from './period.js';
 import { routePath, withParams } from './route.js';
@@ -101,14 +102,16 @@ function exampleLink(
  * @param {import('./explore.js').Catalog} catalog @param {URLSearchParams} params
  */
 export function exampleLinks(catalog, params) {
-  const usable = EXAMPLES.filter(({ events = [], reads }) => catalog.has(events, reads));
-  return (
-    !isShared &&
-    usable.length > 0 &&
-    div(
+  if (isShared) return null;
+  if (!catalog.isComplete)
+    return div(
       'row examples',
-      div('muted', 'Examples'),
-      usable.map((example) => exampleLink(catalog, example, params)),
-    )
+      named('examples', button('Show examples', catalog.complete, 'link')),
+    );
+  const links = EXAMPLES.filter(({ events = [], reads }) => catalog.has(events, reads)).map(
+    (example) => exampleLink(catalog, example, params),
   );
+  const heading = div('muted', links.length ? 'Examples' : 'No example fits the recent events.');
+  heading.tabIndex = -1;
+  return div('row examples', named('examples', heading), links);
 }

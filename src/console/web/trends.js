@@ -1,6 +1,7 @@
 // The trend report: a measure of events over time.
 import { nothingFound } from './analysis.js';
 import { anySignal, isShared } from './api.js';
+import { offeringProperties } from './catalog.js';
 import { SERIES_MAX, intervalChart } from './chart.js';
 import { button, card, named, table } from './components.js';
 import { partialColumn, reportCsv } from './csv.js';
@@ -322,6 +323,9 @@ function eventChoices({ names }, params, update) {
 export const trendsTab = withCatalog((catalog) => ({
   operation: 'trend',
   load: loadTrend,
+  // Without `of`, the measure takes the first property that may hold numbers.
+  prepare: (params) =>
+    OF_PROPERTY.includes(params.get('count') ?? '') && !params.has('of') && catalog.complete(),
   request: (params) => ({
     ...common(params),
     limit: Number(params.get('limit')) || undefined,
@@ -350,13 +354,16 @@ export const trendsTab = withCatalog((catalog) => ({
         (value) => update({ count: value, rank: '' }),
       ),
       ofProperty.includes(measure) &&
-        nameChoice(
-          'Of property',
-          'property',
-          numbers,
-          sum ?? '',
-          (of) => update({ of }),
-          sum ? '' : 'Choose one',
+        offeringProperties(
+          catalog,
+          nameChoice(
+            'Of property',
+            'property',
+            numbers,
+            sum ?? '',
+            (of) => update({ of }),
+            sum ? '' : 'Choose one',
+          ),
         ),
       intervalChoice(params, update),
       breakdownChoice(catalog, params, update, [['by=event', 'Event name']]),
