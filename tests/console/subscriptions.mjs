@@ -227,6 +227,7 @@ export function subscriptionTests() {
     await post('/batch', { api_key: await server.project('slow'), batch });
     await server.cli('wait');
     await open('projects/slow/trends?days=7');
+    await click('Show examples');
     await follow('Web vitals');
     await shows(page.locator('.totals :is(.toolbar > *, td:nth-child(2))'),
       ['/docs', 'Poor', '4,001 ms', '/pricing', 'Needs improvement', '2,525 ms', '/', 'Good', '2,500 ms']);
