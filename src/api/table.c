@@ -11,6 +11,7 @@
     X(grants) \
     X(query) \
     X(discovery) \
+    X(arrivals) \
     X(traffic) \
     X(analyses_api) \
     X(saved_queries) \

@@ -305,7 +305,7 @@ static bool print_fields(const struct command *c, struct slice body)
         if (f->type == FIELD_OBJECTS && f->members != NULL && value.len > 0) {
             ok = print_table(f->members, value, f == op->output ? c->widths : NULL);
         } else if (op->cursor == NULL && value.len > 0 && strcmp(f->name, "warning") != 0 &&
-                   strcmp(f->name, "next_after") != 0) {
+                   strcmp(f->name, "next_after") != 0 && strcmp(f->name, "display") != 0) {
             output_printf("%-20s ", f->name);
             api_print_member(body, f->name);
             output_put(SLICE("\n"));

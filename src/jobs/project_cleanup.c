@@ -12,6 +12,7 @@
 #include "events/cleanup/erasure_purge.h"
 #include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/readers/readers.h"
+#include "events/persons/link_table.h"
 #include "events/schema/persons_schema.h"
 #include "events/table/visits/visit_table.h"
 #include "files/delivery/project_files.h"
@@ -215,6 +216,12 @@ static int delete_rows(struct task *t, const struct buf *condition, struct err *
     if (!polling &&
         reader_drop(t->env->readers, t->job->db, d->name, worker_cancel(t->job->worker), e) != 0) {
         return e->code;
+    }
+    FOR_EACH_SHARD (t->job->clickhouse, !polling && !t->job->clickhouse->failed) {
+        link_table_drop_copy(t->job->clickhouse);
+    }
+    if (t->job->clickhouse->failed) {
+        return script_error(t->job->clickhouse, "", e);
     }
     const struct deletion deletion = {.request = {REMOVAL_PROJECT, d->project},
                                       .tables = project_tables,

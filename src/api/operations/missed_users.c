@@ -8,6 +8,7 @@
 #include "api/query/api_query.h"
 #include "base/sql_file.h"
 #include "events/clickhouse/script.h"
+#include "events/schema/derived.h"
 #include "events/schema/persons_schema.h"
 #include "store/mutations/suppression.h"
 #include "store/mutations/user_erasure.h"
@@ -80,7 +81,8 @@ static void select_similar(struct call *call, struct script *s, const struct buf
                                        {}};
 
     statement_put_string(&project, call_input(call, "id")->text);
-    sql_expand(&s->sql, "{{missed users}}", &(struct sql_scope){missed_users_sql, values, nullptr});
+    sql_expand(&s->sql, "{{missed users}}",
+               &(struct sql_scope){missed_users_sql, values, &derived_from_json});
     s->sql.failed = s->sql.failed || ids->failed || project.failed;
     (void)script_send(s);
     buf_free(&project);

@@ -31,9 +31,11 @@ SELECT DISTINCT plain(distinct_id) AS key, distinct_id AS id FROM {{events}} {{c
 UNION DISTINCT
 SELECT plain(distinct_id) AS key, distinct_id AS id FROM {{person IDs}} {{current}} AND {{is wanted}}
 UNION DISTINCT
-SELECT key, argMin(distinct_id, (length(distinct_id) >= 32, distinct_id)) AS id
+SELECT key, argMin(distinct_id, ({{is a daily ID}}, match(distinct_id, {{device pattern}}), distinct_id)) AS id
 FROM (SELECT person_id, distinct_id FROM {{person IDs}} {{current}}) AS ids
-JOIN (SELECT person_id, plain(arrayJoin({{email addresses}})) AS key FROM {{persons}} {{current}} AND {{is wanted}}) AS by_email
+JOIN (
+  WITH {{details of a profile}}
+  SELECT person_id, plain(arrayJoin({{email addresses}})) AS key FROM {{persons}} {{current}} AND {{is wanted}}) AS by_email
 USING person_id GROUP BY key, person_id
 
 -- name: current
@@ -41,6 +43,3 @@ FINAL WHERE project = {{project}} AND is_deleted = 0
 
 -- name: is wanted
 key IN (SELECT key FROM wanted)
-
--- name: email addresses
-[JSONExtractString(properties, 'email'), JSONExtractString(properties, '$email'), JSONExtractString(properties, 'Email')]

@@ -2,12 +2,16 @@
  * project. */
 #include "api/operations/persons.h"
 #include "api/reports/analysis.h"
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
 #include "events/ingest/identity.h"
 #include "events/schema/derived.h"
+#include "events/schema/display.h"
+#include "os/os.h"
 #include "store/persons/person_reader.h"
 
 #define CURSOR_DIGITS 39 /* of an Int128 */
+
+#define SCORE(key) "score_of(tupleElement(details, '" key "')), "
 
 SQL_FILE(person_search_sql, "src/api/operations/person_search.sql");
 extern const char analysis_sql[];
@@ -19,14 +23,17 @@ static struct slice text_of(const struct call *call)
     return text->given ? slice_trim(text->text) : SLICE("");
 }
 
-/* Runs `statement` with the inputs text and limit, and with `values`. */
+/* Runs `statement` with the inputs text and limit, and with `values`. `since_s` may be NULL. */
 static int run(struct call *call, const char *statement, const struct sql_value *values,
-               struct err *e)
+               const int64_t *since_s, struct err *e)
 {
     struct buf text = {0}, limit = {0}, sql = {0};
-    const struct sql_scope shared = {analysis_sql,
-                                     SQL_VALUES({"text", .text = &text}, {"limit", .text = &limit}),
-                                     &derived_from_json};
+    const struct sql_scope shared = {
+        analysis_sql,
+        SQL_VALUES(
+            {"text", .text = &text}, {"limit", .text = &limit},
+            {"score of a profile", .sql = "greatest(" NAME_KEYS(SCORE) EMAIL_KEYS(SCORE) "0)"}),
+        &derived_from_json};
 
     statement_put_string(&text, text_of(call));
     buf_printf(&limit, "%lld", (long long)call_input(call, "limit")->number);
@@ -38,7 +45,8 @@ static int run(struct call *call, const char *statement, const struct sql_value 
     if (kept.ptr == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the query");
     }
-    return call_query(call, kept, e);
+    return since_s != nullptr ? call_query_since(call, kept, *since_s, e)
+                              : call_query(call, kept, e);
 }
 
 static int search_persons(struct call *call, struct err *e)
@@ -46,12 +54,15 @@ static int search_persons(struct call *call, struct err *e)
     if (text_of(call).len == 0) {
         return err_set(e, ERR_INVALID_REQUEST, "text is empty");
     }
-    return run(call, "{{search}}", SQL_VALUES({"ids", .sql = "{{stored IDs and the text}}"}), e);
+    return run(call, "{{search}}", SQL_VALUES({"ids", .sql = "{{stored IDs and the text}}"}),
+               nullptr, e);
 }
 
 static int list_persons(struct call *call, struct err *e)
 {
     const struct input *filters = call_input(call, "filters"), *after = call_input(call, "after");
+    const struct input *days = call_input(call, "days");
+    const int64_t since_s = (int64_t)(os_clock_real_ms() / 1000) - days->number * 86400;
     struct buf condition = {0}, cursor = {0};
 
     if (after->given && strspn(after->text.ptr, "0123456789") != after->text.len) {
@@ -65,12 +76,18 @@ static int list_persons(struct call *call, struct err *e)
         r = run(call, "{{list}}",
                 SQL_VALUES({"ids", .sql = "{{stored IDs}}"}, {"share", .sql = "1"},
                            {"after", .text = &cursor},
-                           {"ID is found", .sql = searches ? "{{ID contains the text}}" : "0"},
+                           {"beginning",
+                            .sql = days->given ? "{{links of the period}}" : "{{person links}}"},
+                           {"since", .sql = NUMBER_TEXT(since_s)},
+                           {"is recent", .sql = days->given ? "{{happened since}}" : "1"},
+                           {"join", .sql = days->given ? "LEFT ANY" : "FULL"},
+                           {"and found links", .sql = searches ? "{{with found links}}" : ""},
+                           {"listed links", .sql = searches ? "found_links" : "links"},
                            {"is found", .sql = searches ? "{{contains the text}}" : "1"},
                            {"is exact", .sql = searches ? "{{equals the text}}" : "0"},
                            {"profile condition", .sql = "1", .text = filtered ? &condition : NULL},
                            {"profile is kept", .sql = filtered ? "{{profile test}}" : "1"}),
-                e);
+                days->given ? &since_s : nullptr, e);
     }
     buf_free(&condition);
     buf_free(&cursor);
@@ -112,6 +129,23 @@ static int send_persons(struct call *call, struct err *e)
     return r;
 }
 
+/* The statement puts the IDs of users first, in byte order. */
+static int put_user_id(struct call *call, struct slice row, struct err *e)
+{
+    struct slice ids = SLICE("[]"), first, id;
+
+    (void)json_member(row, SLICE("distinct_ids"), &ids);
+    struct json_iter it = json_iter_array(ids);
+    if (!json_next_element(&it, &first)) {
+        return 0;
+    }
+    int r = call_unescape(call, first, &id, e);
+    if (r == 0 && !display_is_device_id(id)) {
+        jw_raw(call->out, "user_id", first);
+    }
+    return r;
+}
+
 /* Only SQLite knows whether a person has signed in. */
 static int put_listed(struct call *call, struct person_reader *person, struct slice row,
                       struct err *e)
@@ -129,6 +163,7 @@ static int put_listed(struct call *call, struct person_reader *person, struct sl
     if (r == 0 && person->alias_only) {
         jw_bool(call->out, "alias_only", true);
     }
+    r = r != 0 ? r : put_user_id(call, row, e);
     jw_end_object(call->out);
     return r;
 }
@@ -175,6 +210,7 @@ static const struct field listed_person[] = {
     PERSON_FIELDS,
     FIELD(TIME, "last_seen", "The time of the latest event", .nullable = true),
     ALIAS_ONLY_FIELD,
+    USER_ID_FIELD,
     {0}};
 
 const struct operation person_search_operations[] = {
@@ -201,6 +237,9 @@ const struct operation person_search_operations[] = {
                            "first", .max = ANALYSIS_TEXT_BYTES, .optional = true),
                      FIELD(INT, "limit", "Maximum number of persons", .min = 1, .max = 1000,
                            .fallback = "20"),
+                     FIELD(INT, "days", "Only persons with an event in this many days before now, "
+                           "which is faster. distinct_ids can then lack earlier daily IDs",
+                           .min = 1, .max = 3660, .optional = true),
                      FIELD(TEXT, "after", "The previous response's next_after",
                            .max = CURSOR_DIGITS, .optional = true)),
      .output = FIELDS(FIELD(OBJECTS, "persons", "One page", .members = listed_person),

@@ -10,14 +10,9 @@ matches AS (
   FROM (
     SELECT person_id, if(toString(person_id) = lower(needle), 2, score_of(distinct_id)) AS score FROM ids
     UNION ALL
-    SELECT person_id, greatest(score_of(details.1), score_of(details.2), score_of(details.3),
-      score_of(details.4), score_of(details.5), score_of(details.6))
-    FROM (SELECT person_id, {{details}} AS details FROM persons))
+    SELECT person_id, {{score of a profile}} FROM (SELECT person_id, {{details of a profile}} FROM persons))
   WHERE score > 0
   GROUP BY person_id)
-
--- name: details
-JSONExtract(properties, 'Tuple(email String, `$email` String, Email String, name String, `$name` String, Name String)')
 
 -- name: stored IDs
 SELECT person_id, distinct_id FROM person_distinct_ids
@@ -31,8 +26,7 @@ arraySlice(arraySort(id -> (startsWith(id, {{daily prefix}}), match(id, {{device
   AS distinct_ids
 
 -- name: person columns
-person_id, multiIf(({{details}} AS shown).1 != '', shown.1, shown.2 != '', shown.2, shown.3) AS email,
-  multiIf(shown.4 != '', shown.4, shown.5 != '', shown.5, shown.6) AS name,
+person_id, arrayFirst(shown -> shown != '', {{email addresses}}) AS email, arrayFirst(shown -> shown != '', {{names}}) AS name,
   is_identified, distinct_ids, if(properties = '', '{}', properties) AS profile_json
 
 -- name: search
@@ -40,34 +34,43 @@ WITH {{matches}},
 chosen AS (SELECT person_id, best FROM matches ORDER BY best DESC, person_id LIMIT {{limit}}),
 named AS (SELECT person_id, any(best) AS place, {{first IDs}} FROM ids JOIN chosen USING person_id GROUP BY person_id)
 SELECT {{person columns}}
-FROM persons RIGHT JOIN named USING person_id
+FROM (
+  SELECT person_id, place, distinct_ids, is_identified, properties, {{details of a profile}}
+  FROM persons RIGHT JOIN named USING person_id)
 ORDER BY place DESC, email, person_id
 
--- name: ID contains the text
-positionCaseInsensitiveUTF8(distinct_id, needle) > 0
+-- A search groups only the senders that it has found. `found` is a scalar, so that all IDs and profiles are scored once.
+-- name: with found links
+(SELECT groupArray((sender, linked, best))
+  FROM links INNER JOIN (SELECT cityHash64(person_id) AS linked, best FROM matches) AS scored USING linked) AS found,
+found_links AS (SELECT link.1 AS sender, link.2 AS linked, link.3 AS best FROM (SELECT arrayJoin(found) AS link)),
 -- name: contains the text
-(has_text OR actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches))
+(positionCaseInsensitiveUTF8(distinct_id, needle) > 0 OR sender IN (SELECT sender FROM found_links))
 -- name: equals the text
-(actor = cityHash64(needle) OR actor IN (SELECT cityHash64(person_id) FROM matches WHERE best = 2))
+(actor = cityHash64(needle) OR actor IN (SELECT linked FROM found_links WHERE best = 2))
+
+-- name: happened since
+{{arrived in time}} AND timestamp >= toDateTime64({{since}}, 6)
 
 -- Persons are ranked as 64-bit hashes, as in the reports, because all their IDs and profiles may not fit in memory.
 -- Only the page's are read afterwards, and `received` finds an anonymous ID through the table's key.
 -- `place` orders by exact match, latest event and hash, and is the cursor.
 -- name: list
-{{person links}}
+{{beginning}}
 {{matches}},
+{{and found links}}
 text -> text AS label,
 profile -> {{profile condition}} AS is_kept_profile,
 senders AS (
-  SELECT cityHash64(distinct_id) AS sender, max(timestamp) AS latest, max(received_at) AS last_received,
-    max({{ID is found}}) AS has_text
+  SELECT cityHash64(distinct_id) AS sender, max(timestamp) AS latest, max(received_at) AS last_received
   FROM events
-  WHERE distinct_id != '' AND (distinct_id = needle OR NOT (event = '$groupidentify' OR ({{may have a random ID}})))
+  WHERE {{is recent}} AND {{is found}} AND distinct_id != ''
+    AND (distinct_id = needle OR NOT (event = '$groupidentify' OR ({{may have a random ID}})))
   GROUP BY sender),
 actors AS (
   SELECT if(linked = 0, sender, linked) AS actor, max(latest) AS seen, max(last_received) AS received
-  FROM senders FULL JOIN links USING sender
-  WHERE {{is found}} AND {{profile is kept}} AND (sender NOT IN ({{detached daily IDs}}) OR sender = cityHash64(needle))
+  FROM senders {{join}} JOIN {{listed links}} USING sender
+  WHERE {{profile is kept}} AND (sender NOT IN ({{detached daily IDs}}) OR sender = cityHash64(needle))
   GROUP BY actor),
 ranked AS (
   SELECT actor, seen, received,
@@ -85,18 +88,18 @@ page AS (
 named AS (
   SELECT actor, person_id, {{first IDs}}
   FROM (
-    SELECT cityHash64(person_id) AS actor, person_id, distinct_id FROM person_distinct_ids
-    WHERE actor IN (SELECT actor FROM page)
+    SELECT cityHash64(person_id) AS actor, person_id, distinct_id FROM dated_links
+    WHERE {{has not expired}} AND actor IN (SELECT actor FROM page)
     UNION ALL
     SELECT cityHash64(distinct_id) AS actor, toUUID(UUIDNumToString(toFixedString({{ID hash}}, 16))), distinct_id
     FROM events
-    WHERE (received_at, actor) IN (SELECT received, actor FROM page))
+    WHERE {{arrived in time}} AND (received_at, actor) IN (SELECT received, actor FROM page))
   GROUP BY actor, person_id)
 SELECT {{person columns}},
   if(toUnixTimestamp64Micro(seen) = 0, NULL, concat(replaceOne(toString(seen), ' ', 'T'), 'Z')) AS last_seen,
   toString(place) AS cursor
 FROM (SELECT person_id, distinct_ids, seen, place FROM page JOIN named USING actor) AS listed
 LEFT JOIN (
-  SELECT person_id, is_identified, properties FROM persons
+  SELECT person_id, is_identified, properties, {{details of a profile}} FROM persons
   WHERE cityHash64(person_id) IN (SELECT actor FROM page)) AS known USING person_id
 ORDER BY place DESC

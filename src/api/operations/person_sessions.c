@@ -1,13 +1,15 @@
 /* One person's totals, and their sessions with sources, by which the console groups a timeline. */
 #include "api/reports/analysis.h"
+#include "base/ensure.h"
+#include "base/timefmt.h"
 #include "events/clickhouse/statement.h"
 #include "events/schema/derived.h"
 
 SQL_FILE(person_sessions_sql, "src/api/operations/person_sessions.sql");
 
-/* Runs `statement` with the input distinct_id, and with `values`. */
+/* Runs `statement` with the input distinct_id, and with `values`. `since_s` may be NULL. */
 static int run(struct call *call, const char *statement, const struct sql_value *values,
-               struct err *e)
+               const int64_t *since_s, struct err *e)
 {
     struct buf user = {}, sql = {};
     const struct sql_scope shared = {nullptr, SQL_VALUES({"user", .text = &user}),
@@ -18,20 +20,27 @@ static int run(struct call *call, const char *statement, const struct sql_value 
     struct slice kept = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
     buf_free(&user);
     buf_free(&sql);
-    return kept.ptr != NULL ? call_query(call, kept, e)
-                            : err_set(e, ERR_NO_MEMORY, "out of memory for the query");
+    if (kept.ptr == nullptr) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the query");
+    }
+    return since_s != nullptr ? call_query_since(call, kept, *since_s, e)
+                              : call_query(call, kept, e);
 }
 
 static int query_sessions(struct call *call, struct err *e)
 {
     struct buf from = {0}, to = {0}, limit = {0};
+    struct instant start;
 
+    ensure(timefmt_parse_instant(call_input(call, "from")->text, &start));
+    const int64_t since_s = start.seconds - 86400; /* as in {{keys of the person}} */
     statement_put_string(&from, call_input(call, "from")->text);
     statement_put_string(&to, call_input(call, "to")->text);
     buf_printf(&limit, "%lld", (long long)call_input(call, "limit")->number);
-    int r =
-        run(call, "{{sessions of the person}}",
-            SQL_VALUES({"from", .text = &from}, {"to", .text = &to}, {"limit", .text = &limit}), e);
+    int r = run(call, "{{sessions of the person}}",
+                SQL_VALUES({"from", .text = &from}, {"to", .text = &to}, {"limit", .text = &limit},
+                           {"join persons", .sql = ""}),
+                &since_s, e);
     buf_free(&from);
     buf_free(&to);
     buf_free(&limit);
@@ -43,7 +52,7 @@ static int query_activity(struct call *call, struct err *e)
     return run(call, "{{activity of the person}}",
                SQL_VALUES({"rows", .sql = "own"}, {"times of rows", .sql = "own"},
                           {"stream", .sql = "stream"}),
-               e);
+               nullptr, e);
 }
 
 static int send_activity(struct call *call, struct err *e)

@@ -3,6 +3,7 @@
 #include "api/operations/persons.h"
 
 #include "events/ingest/identity.h"
+#include "events/schema/display.h"
 #include "os/os.h"
 #include "worker/job.h"
 #include "json/tolerant.h"
@@ -69,29 +70,69 @@ static void put_reference(struct buf *out, const struct person *p)
     jw_id(out, "version", p->version);
 }
 
-static int put_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
-{
-    struct call *call = ctx;
+/* What the end of find-person's response needs. */
+struct shown {
+    struct call *call;
+    struct buf properties, user_id;
+};
 
-    (void)e;
+static bool add_id(struct shown *shown, struct slice id)
+{
+    struct call *call = shown->call;
+    struct buf *first = &shown->user_id;
+
     if (!call_page_add(call, call_input(call, "after")->number + call->page.rows + 1)) {
-        return 1;
+        return false;
     }
-    jw_text(call->out, NULL, db_column(row, 0));
-    return 0;
+    jw_text(call->out, NULL, id);
+    if ((first->len == 0 || slice_cmp(id, buf_slice(first)) < 0) && !display_is_device_id(id)) {
+        buf_clear(first);
+        buf_put_slice(first, id);
+    }
+    return true;
 }
 
-static void put_profile(struct call *call, const struct person *p)
+static int put_id(void *shown, struct sqlite3_stmt *row, struct err *e)
 {
+    (void)e;
+    return !add_id(shown, db_column(row, 0));
+}
+
+/* Add the IDs to the result, and pass it to end_profile. */
+static struct shown begin_profile(struct call *call, const struct person *p)
+{
+    struct shown shown = {.call = call};
+
+    profile_put_properties(&shown.properties,
+                           p->row != 0 ? buf_slice(&p->profile.text) : SLICE("{}"));
     put_reference(call->out, p);
     jw_bool(call->out, "is_identified", p->identified);
     if (p->alias_only) {
         jw_bool(call->out, "alias_only", true);
     }
     jw_time(call->out, "created_at", p->created_ms);
-    json_put_name(call->out, "properties");
-    profile_put_properties(call->out, p->row != 0 ? buf_slice(&p->profile.text) : SLICE("{}"));
+    jw_raw(call->out, "properties", buf_slice(&shown.properties));
     jw_array(call->out, "distinct_ids");
+    return shown;
+}
+
+static void end_profile(struct shown *shown)
+{
+    struct buf *out = shown->call->out;
+    struct slice properties =
+        shown->properties.failed ? SLICE("{}") : buf_slice(&shown->properties);
+
+    call_page_end(shown->call);
+    jw_object(out, "display");
+    jw_raw(out, "name", display_detail(properties, display_name_keys, SIZE_MAX));
+    jw_raw(out, "email", display_detail(properties, display_email_keys, SIZE_MAX));
+    if (shown->user_id.len != 0) {
+        jw_text(out, "user_id", buf_slice(&shown->user_id));
+    }
+    jw_end_object(out);
+    out->failed |= shown->properties.failed || shown->user_id.failed;
+    buf_free(&shown->properties);
+    buf_free(&shown->user_id);
 }
 
 struct finding {
@@ -116,10 +157,11 @@ static int find_stored(struct call *call, struct err *e)
     }
     f->stored = p.row != 0;
     if (r == 0 && f->stored) {
-        put_profile(call, &p);
-        r = person_each_id(call->m->store, &p, call_input(call, "after")->number, -1, put_id, call,
-                           e);
-        call_page_end(call);
+        struct shown shown = begin_profile(call, &p);
+
+        r = person_each_id(call->m->store, &p, call_input(call, "after")->number, -1, put_id,
+                           &shown, e);
+        end_profile(&shown);
     }
     profile_free(&p.profile);
     return r;
@@ -142,13 +184,14 @@ static int find_delivered(struct call *call, struct err *e)
                        r == ERR_NOT_FOUND ? "" : "; its events could not be searched");
     }
     if (r == 0) {
-        put_profile(call,
-                    &(struct person){.uuid = person_id_hash(call_input(call, "id")->text, id.text),
-                                     .created_ms = id.first_ms});
-        if (call_input(call, "after")->number == 0 && call_page_add(call, 1)) {
-            jw_text(call->out, NULL, id.text);
+        struct shown shown = begin_profile(
+            call, &(struct person){.uuid = person_id_hash(call_input(call, "id")->text, id.text),
+                                   .created_ms = id.first_ms});
+
+        if (call_input(call, "after")->number == 0) {
+            (void)add_id(&shown, id.text);
         }
-        call_page_end(call);
+        end_profile(&shown);
     }
     return r;
 }
@@ -295,6 +338,11 @@ static int put_error(struct call *call, struct err *e)
 
 static const struct field reference[] = {REFERENCE_FIELDS, {0}};
 
+static const struct field display[] = {FIELD(TEXT, "name", "From the profile, or empty"),
+                                       FIELD(TEXT, "email", "From the profile, or empty"),
+                                       USER_ID_FIELD,
+                                       {}};
+
 static const struct field profile[] = {
     REFERENCE_FIELDS,
     FIELD(BOOL, "is_identified", "Whether an identify or alias call has named the person"),
@@ -303,6 +351,7 @@ static const struct field profile[] = {
     FIELD(OBJECT, "properties", "The profile"),
     FIELD(TEXTS, "distinct_ids", "In the order in which they were added"),
     NEXT_AFTER_FIELD(ID),
+    FIELD(OBJECT, "display", "What to call the person", .members = display),
     {0}};
 
 const struct operation persons_operations[] = {

@@ -9,6 +9,9 @@
 #define ALIAS_ONLY_FIELD                                                                       \
     FIELD(BOOL, "alias_only", "Present if only alias calls have named the person, such as the " \
           "site script's for its cookie", .optional = true)
+#define USER_ID_FIELD                                                                          \
+    FIELD(TEXT, "user_id", "The first of distinct_ids, in byte order, that does not have the " \
+          "form of a device's ID. Absent if all have", .optional = true)
 // clang-format on
 
 /* Not in work. ERR_NOT_FOUND if there is no such person. */

@@ -17,7 +17,10 @@
 #include "events/clickhouse/probe.h"
 #include "events/engine/engine_protocol.h"
 #include "events/parts/guard.h"
+#include "events/persons/link_table.h"
 #include "events/schema/code.h"
+#include "events/schema/views.h"
+#include "events/table/query_table.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -508,7 +511,7 @@ static void ask(struct manage_query *q, struct net *net)
     buf_free(&settings);
 }
 
-void manage_query_execute(struct manage_query *q)
+static void execute(struct manage_query *q)
 {
     const struct net_target target = {.url = "http://engine",
                                       .unix_socket = q->m->query.engine_socket};
@@ -535,6 +538,34 @@ void manage_query_execute(struct manage_query *q)
         ask(q, net);
         net_close(net);
     }
+}
+
+/* The operator may have yet to create the view of links, or to grant it. */
+static bool may_lack_view(const struct manage_query *q)
+{
+    return manage_query_lacks_grant(q) || q->clickhouse == CODE_UNKNOWN_TABLE ||
+           q->clickhouse == CODE_UNKNOWN_DATABASE || q->clickhouse == CODE_UNKNOWN_IDENTIFIER;
+}
+
+/* Without their view, all links count as lasting, which gives the same result more slowly. */
+void manage_query_execute(struct manage_query *q)
+{
+    bool wants_view = !q->sql.failed && slice_starts(buf_slice(&q->sql), SLICE(WITH_DATED_LINKS));
+
+    if (!wants_view ||
+        (link_table_is_settled() && query_table_has_columns(manage_query_table(q)))) {
+        execute(q);
+        if (!wants_view || !may_lack_view(q)) {
+            return;
+        }
+    }
+    struct buf dated = q->sql;
+
+    q->sql = (struct buf){};
+    buf_put_cstr(&q->sql, WITH_LASTING_LINKS);
+    buf_put_slice(&q->sql, slice_from(buf_slice(&dated), strlen(WITH_DATED_LINKS)));
+    buf_free(&dated);
+    execute(q);
 }
 
 void manage_query_run(struct manage_query *q)

@@ -2,7 +2,7 @@
  * events gives the same result, and is run after any failure but a limit. */
 #include "api/query/api_query.h"
 #include "events/query/session_sql.h"
-#include "events/schema/derived.h"
+#include "events/schema/views.h"
 #include "events/table/sessions/session_table.h"
 
 struct query_table *manage_query_table(const struct manage_query *q)
@@ -83,7 +83,8 @@ static void run_since(struct manage_query *q)
     struct buf sql = {0};
 
     session_table_read(manage_query_table(q), &period, &q->m->cancel, &source);
-    buf_printf(&sql, "WITH toDate(%lld) AS earliest_day, ", (long long)source.earliest_day);
+    buf_printf(&sql, WITH_DATED_LINKS ", toDate(%lld) AS earliest_day, ",
+               (long long)source.earliest_day);
     buf_put_slice(&sql, buf_slice(&q->sql));
     buf_free(&source.sql);
     buf_free(&q->sql);

@@ -19,15 +19,10 @@ toDateOrZero(start_text)
 -- name: next start
 toDate(start_of(1, {{own start}}))
 
--- The IDs that SDKs give to devices: UUIDs, the longer form of older SDKs, and daily IDs. Amplitude appends R or S
--- on Android, and its older browser SDK uses 22 base64url characters. persons.js has the same pattern.
--- name: device pattern
-concat('^(?:[0-9a-fA-F]{8,}(?:-[0-9a-fA-F]+){4}[RS]?$|[0-9a-zA-Z_-]{22}$|', {{daily prefix}}, ')')
-
 -- These belong to no user, and cannot be claimed again.
 -- name: detached daily IDs
-SELECT cityHash64(distinct_id) FROM person_distinct_ids
-WHERE {{is a daily ID}} AND person_id IN (SELECT person_id FROM persons WHERE NOT is_identified)
+SELECT cityHash64(distinct_id) FROM dated_links
+WHERE {{has not expired}} AND {{is a daily ID}} AND person_id IN (SELECT person_id FROM persons WHERE NOT is_identified)
 
 -- The set has the persons for whom the test differs from that of an empty profile.
 -- name: profile test

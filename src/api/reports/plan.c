@@ -9,8 +9,7 @@
 #include "base/log.h"
 #include "events/clickhouse/script.h"
 #include "events/engine/library.h"
-#include "events/schema/derived.h"
-#include "events/schema/property_schema.h"
+#include "events/schema/views.h"
 #include "events/table/sessions/session_table.h"
 #include "events/table/visits/visit_table.h"
 #include "os/os.h"
@@ -54,6 +53,9 @@ void query_report_put(struct buf *sql, const struct query_report *report,
         NULL,
         SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
                    {"near the period", .sql = period},
+                   /* The statement that a response shows reads only documented views. */
+                   {"with dated links",
+                    .sql = plan->earliest_day != 0 ? WITH_DATED_LINKS : WITH_LASTING_LINKS},
                    {"earliest day number", .sql = NUMBER_TEXT(plan->earliest_day)},
                    /* ClickHouse loses a condition on the key that stands behind an ARRAY JOIN. */
                    {"and is wanted",

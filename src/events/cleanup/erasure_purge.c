@@ -11,6 +11,7 @@
 #include "events/engine/files.h"
 #include "events/parts/guard.h"
 #include "events/parts/parts.h"
+#include "events/persons/link_table.h"
 #include "events/schema/persons_schema.h"
 #include "events/table/sessions/session_table.h"
 #include "events/table/visits/visit_table.h"
@@ -176,6 +177,7 @@ static int merge_persons(struct search *search, struct err *e)
 
     FOR_EACH_SHARD (s, r == 0) {
         (void)script_require_adopted(s); /* this also finds out whether there are replicas */
+        link_table_drop_copy(s);
         r = merge(s, PERSONS_TABLE, e);
         r = r != 0 ? r : merge(s, PERSON_IDS_TABLE, e);
     }

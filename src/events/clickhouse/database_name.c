@@ -8,8 +8,8 @@
 
 #define VIEW_NAME(name, select) name,
 const char *const view_names[] = {"events", "raw_events", PERSON_VIEWS(VIEW_NAME) NULL};
-const char *const property_view_names[] = {"events",         "person_events", SESSION_PARTS_VIEW,
-                                           EVENT_PARTS_VIEW, VISITS_VIEW,     NULL};
+const char *const property_view_names[] = {
+    "events", "person_events", SESSION_PARTS_VIEW, EVENT_PARTS_VIEW, VISITS_VIEW, LINKS_VIEW, NULL};
 
 bool database_is_valid(const char *database)
 {
@@ -52,7 +52,8 @@ static bool names_database(const struct sql_token *before, struct sql_reader aft
     }
     return (sql_is_word(before, "FROM") || sql_is_word(before, "JOIN")) && sql_is_text(&dot, ".") &&
            (is_view(&table) || sql_is_name(&table, SESSION_PARTS_VIEW) ||
-            sql_is_name(&table, EVENT_PARTS_VIEW) || sql_is_name(&table, VISITS_VIEW));
+            sql_is_name(&table, EVENT_PARTS_VIEW) || sql_is_name(&table, VISITS_VIEW) ||
+            sql_is_name(&table, LINKS_VIEW));
 }
 
 enum { TABLES, VIEWS, COLUMNS, DATABASES };

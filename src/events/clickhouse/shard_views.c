@@ -28,6 +28,7 @@ static const struct object {
     {PROPERTY_DATABASE, "person_events", DISTRIBUTED, "person_events"},
     {PROPERTY_DATABASE, SESSION_PARTS_VIEW, DISTRIBUTED, SESSION_PARTS_VIEW},
     {PROPERTY_DATABASE, EVENT_PARTS_VIEW, DISTRIBUTED, EVENT_PARTS_VIEW},
+    {PROPERTY_DATABASE, LINKS_VIEW, OWN_COPY, LINKS_VIEW},
     /* The self-test of a reader needs these, so they come last. */
     {EVENTS_DATABASE, SHARD_DATABASES, DISTRIBUTED, "databases"},
     {EVENTS_DATABASE, SHARD_MARKERS, DISTRIBUTED, MARKER_VIEW},
@@ -142,8 +143,8 @@ static void update_object(struct script *s, const struct object *o, uint64_t sta
     }
 }
 
-/* Reports are only slower without the table of event parts, so a refusal stops nothing. */
-static void allow_refusal(struct script *s)
+/* Reports are only slower without the event parts or the links, so a refusal stops nothing. */
+static void allow_refusal(struct script *s, const struct object *o)
 {
     static atomic_bool warned[SHARDS_MAX];
 
@@ -151,9 +152,8 @@ static void allow_refusal(struct script *s)
         return;
     }
     if (!atomic_exchange(&warned[shard_index(s->target)], true)) {
-        log_line(LOG_WARN, "shards",
-                 "cannot create the table " EVENT_PARTS_VIEW ", so reports may be slower: %s",
-                 s->result.text);
+        log_line(LOG_WARN, "shards", "cannot create the %s %s, so reports may be slower: %s",
+                 o->form == DISTRIBUTED ? "table" : "view", o->name, s->result.text);
     }
     script_recover(s);
 }
@@ -173,8 +173,9 @@ void shard_views_update(struct script *s)
     mutex_lock(&lock);
     for (size_t i = 0; i < OBJECT_COUNT && !s->failed; i++) {
         update_object(s, &objects[i], states >> (i * STATE_BITS));
-        if (strcmp(objects[i].name, EVENT_PARTS_VIEW) == 0) {
-            allow_refusal(s);
+        if (strcmp(objects[i].name, EVENT_PARTS_VIEW) == 0 ||
+            strcmp(objects[i].name, LINKS_VIEW) == 0) {
+            allow_refusal(s, &objects[i]);
         }
     }
     mutex_unlock(&lock);

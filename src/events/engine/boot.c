@@ -69,11 +69,19 @@ static const struct view views[] = {
     VERSIONED("q", "groups", EMBEDDED_DERIVED("groups", "{{groups}}")),
 };
 
+// clang-format off
+#define CREATE_LINKS_VIEW                                               \
+    "CREATE VIEW " PROPERTY_DATABASE "." LINKS_VIEW LINKS_VIEW_COLUMNS  \
+    " DEFINER = viewer SQL SECURITY DEFINER AS "                        \
+    ISOLATED_ROWS(EMBEDDED_STRICT, LINKS_VIEW_LIST, PERSON_IDS_TABLE, OWN_PROJECT)
+// clang-format on
+
 static const struct view property_views[] = {
     PROPERTY_VIEW("events", PROPERTY_EVENTS_VIEW),
     PROPERTY_VIEW(EVENT_PARTS_VIEW, "CREATE VIEW " PROPERTY_DATABASE "." EVENT_PARTS_VIEW
                                     " AS {{event parts from columns}}"),
     PROPERTY_VIEW(TIMELINE_NAME, TIMELINE_VIEW),
+    PROPERTY_VIEW(LINKS_VIEW, CREATE_LINKS_VIEW),
     PROPERTY_VIEW("person_events", EMBEDDED_PERSON_EVENTS(PROPERTY_DATABASE, PLAIN_PROPERTIES)),
 };
 
@@ -307,6 +315,7 @@ static const struct {
     {"SELECT count() FROM " EVENTS_DATABASE "." RETIRED_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSONS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE, NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." NEXT_PERSON_IDS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." SESSIONS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." VISITS_TABLE, NULL},
     {"SELECT * FROM merge('" EVENTS_DATABASE "', '.*') LIMIT 1", NULL},

@@ -107,6 +107,7 @@ static const char config_xml[] =
     GRANT_REWRITTEN("person_events") \
     GRANT_REWRITTEN(TIMELINE_NAME)   \
     GRANT_REWRITTEN(VISITS_VIEW)     \
+    GRANT_REWRITTEN(LINKS_VIEW)      \
     GRANT_REWRITTEN(SESSION_PARTS_VIEW) GRANT_REWRITTEN(EVENT_PARTS_VIEW)
 
 static const char users_xml[] =

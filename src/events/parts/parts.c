@@ -118,19 +118,23 @@ int parts_find_table(const char *data, const char *database, const char *name, s
 
 bool part_was_migrated(const char *data, const struct part *p)
 {
-    char dir[OS_PATH_BYTES];
+    char dir[OS_PATH_BYTES], comment[80];
     struct part database = {0};
+    bool of_ids = p->table == ENGINE_IDS;
     struct buf text = {0};
     struct err e;
 
-    if (p->table != ENGINE_EVENTS || strlen(p->partition) != strlen("YYYYMM") ||
+    if ((!of_ids && (p->table != ENGINE_EVENTS || strlen(p->partition) != strlen("YYYYMM"))) ||
         path_join(dir, data, "engine/data/metadata", &e) != 0 ||
         read_id(dir, EVENTS_DATABASE, database.table_id, &e) != 0) {
         return false;
     }
     part_path(dir, data, &database);
-    bool replaced = part_read_file(dir, EVENTS_TABLE ".sql", &text, &e) == 0 &&
-                    strstr(text.ptr, "\nCOMMENT '" REPLACES_COMMENT) != NULL;
+    (void)snprintf(comment, sizeof comment, "\nCOMMENT '" REPLACES_COMMENT "%s",
+                   of_ids ? p->table_id : "");
+    bool replaced = part_read_file(dir, of_ids ? PERSON_IDS_TABLE ".sql" : EVENTS_TABLE ".sql",
+                                   &text, &e) == 0 &&
+                    strstr(text.ptr, comment) != NULL;
     buf_free(&text);
     return replaced;
 }

@@ -73,7 +73,7 @@ bool part_is_active(const struct buf *list, const struct part *p);
 /* Sets the `table` and `table_id` of *out and clears the rest. The id is "" without a table. */
 int parts_find_table(const char *data, const char *database, const char *name, struct part *out,
                      struct err *e) MUST_CHECK;
-/* True if p belongs to an events table in UUID order that a migration has replaced. */
+/* True if p belongs to a table of events or of IDs that a migration has replaced. */
 bool part_was_migrated(const char *data, const struct part *p);
 /* The directory of the part, or of all parts in its place if it has no name. */
 void part_path(char out[OS_PATH_BYTES], const char *data, const struct part *p);

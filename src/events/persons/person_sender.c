@@ -44,7 +44,8 @@ static const char select_sql[] =
     " (SELECT name FROM projects WHERE id = d.project AND " PROJECT_IS_LIVE("id") "),"
     " d.person, i.hash, ifnull(p.id_count, 0) = 0, ifnull(p.uuid, i.hash), "
     " p.identified IN (1, 3), p.created_ms,"
-    " iif(d.person, p.profile, ''), i.distinct_id, i.deleted_us"
+    " iif(d.person, p.profile, ''), i.distinct_id, i.deleted_us, " LINK_EXPIRES("i") ","
+    " i.claim_us"
     " FROM identity_dirty d LEFT JOIN person_ids i ON i.id = nullif(d.id, 0)"
     " LEFT JOIN persons p ON p.id = ifnull(i.person, d.person)"
     " WHERE d.version > ?1 ORDER BY d.version LIMIT ?2";
@@ -62,7 +63,9 @@ enum column {
     CREATED_MS,
     PROFILE,
     DISTINCT_ID,
-    DELETED_US
+    DELETED_US,
+    EXPIRES,
+    CLAIM_US
 };
 
 struct rows {
@@ -72,7 +75,9 @@ struct rows {
 
 struct batch {
     struct rows persons, ids;
+    struct buf keys; /* a struct link_key for each row of `ids` */
     struct buf properties;
+    int64_t restored_us; /* when SQLite was last restored, or 0 */
     int64_t after_mark, last_mark;
     size_t marks, marks_max;
     char subject[160];   /* of the first row */
@@ -107,6 +112,33 @@ static void put_profile(struct buf *out, struct sqlite3_stmt *row, struct buf *p
     out->failed |= properties->failed;
 }
 
+/* A daily ID that was first claimed on the day of this version can have no row under another key,
+ * unless a restore has lost an earlier claim. That saves a look-up for each sign-in. */
+static bool is_new_claim(const struct batch *b, struct sqlite3_stmt *row)
+{
+    int64_t expires = sqlite3_column_int64(row, EXPIRES);
+
+    return link_table_is_settled() && expires != LINK_LASTS &&
+           expires == link_expiry_after(sqlite3_column_int64(row, MARK)) &&
+           expires == link_expiry_after(sqlite3_column_int64(row, CLAIM_US)) &&
+           expires > link_expiry_after(b->restored_us) + 2;
+}
+
+/* A tombstone no longer shows what kind of ID it had. */
+static int add_key(struct batch *b, struct sqlite3_stmt *row, struct err *e)
+{
+    bool may_be_daily =
+        sqlite3_column_int(row, DELETED) != 0 || person_id_is_daily(db_column(row, DISTINCT_ID));
+    struct link_key key = {.version = sqlite3_column_int64(row, VERSION),
+                           .expires = (uint16_t)sqlite3_column_int(row, EXPIRES),
+                           .may_have_moved = may_be_daily && !is_new_claim(b, row)};
+    int r = sql_column_uuid(row, HASH, &key.hash, e);
+
+    buf_put(&b->keys, &key, sizeof key);
+    b->ids.text.failed |= b->keys.failed;
+    return r;
+}
+
 static int put_row(struct batch *b, struct sqlite3_stmt *row, struct err *e)
 {
     struct rows *rows = sqlite3_column_int64(row, PERSON) != 0 ? &b->persons : &b->ids;
@@ -122,6 +154,7 @@ static int put_row(struct batch *b, struct sqlite3_stmt *row, struct err *e)
         put_profile(out, row, &b->properties);
     } else {
         r = r != 0 ? r : put_uuid(out, "id_hash", row, HASH, e);
+        r = r != 0 ? r : add_key(b, row, e);
         jw_text(out, "distinct_id", db_column(row, DISTINCT_ID));
         jw_uint(out, "deleted_us", (uint64_t)sqlite3_column_int64(row, DELETED_US));
     }
@@ -162,7 +195,8 @@ static int add_mark(void *ctx, struct sqlite3_stmt *row, struct err *e)
 /* One long read would block the checkpoint, which capture waits for when the WAL is full. */
 static int read_batch(struct sqlite3 *db, struct batch *b, struct err *e)
 {
-    int r = 0;
+    int r =
+        db_number(db, "SELECT value FROM meta WHERE name = 'persons_floor'", 0, &b->restored_us, e);
 
     for (size_t asked = 0; r == 0 && !b->full && b->marks == asked; asked += READ_ROWS_MAX) {
         r = sql_each(db, select_sql, SQL_ARGS(SQL_INT(b->last_mark), SQL_INT(READ_ROWS_MAX)),
@@ -196,17 +230,25 @@ static int insert(struct person_sender *sender, struct batch *b, const struct ro
 {
     struct script *s = sender->job->clickhouse;
     struct doubt *doubt = &sender->doubts[rows == &b->ids];
+    bool was_sent = false;
 
     if (rows->count == 0) {
         return 0;
     }
     FOR_EACH_SHARD (s, !s->failed) {
+        bool needs_keys = rows == &b->ids && sender->links.is_sorted[shard_index(s->target)];
+        struct buf keyed = {};
+        size_t count =
+            needs_keys ? link_rows_put(s, buf_slice(&rows->text), &b->keys, &keyed) : rows->count;
+
+        was_sent = !s->failed;
         buf_put_cstr(&s->sql, rows == &b->ids ? INSERT(PERSON_IDS_TABLE) : INSERT(PERSONS_TABLE));
-        (void)script_insert(s, buf_slice(&rows->text), rows->count, false);
+        (void)script_insert(s, buf_slice(needs_keys ? &keyed : &rows->text), count, false);
+        buf_free(&keyed);
     }
     if (!s->failed) {
         doubt_succeeded(doubt);
-    } else if (doubt_concerns_rows(&s->result)) {
+    } else if (was_sent && doubt_concerns_rows(&s->result)) {
         doubt_failed(doubt, b->last_mark);
         b->doubt = doubt;
     }
@@ -320,6 +362,7 @@ int person_sender_step(struct job *job, struct err *e)
     s->next_check_ns = filling || found[SUSPECT] != 0 ? 0 : s->next_check_ns;
     if (r == 0 && found[IN_USE] != 0) {
         if (!script_may(job->clickhouse, job->clickhouse->use)) {
+            s->next_check_ns = 0; /* the operator may replace the tables meanwhile */
             return found[UNSENT] != 0 ? JOB_AGAIN : 0;
         }
         begin_batch(s, &b);
@@ -327,6 +370,7 @@ int person_sender_step(struct job *job, struct err *e)
     }
     buf_free(&b.persons.text);
     buf_free(&b.ids.text);
+    buf_free(&b.keys);
     buf_free(&b.properties);
     if (b.doubt != NULL && narrow(s, &b)) {
         return JOB_RETRY;
@@ -339,6 +383,10 @@ int person_sender_step(struct job *job, struct err *e)
         return r;
     }
     note_success(s, &b);
+    r = found[IN_USE] != 0 && !b.full ? link_table_settle(&s->links, job, e) : 0;
+    if (r != 0) {
+        return r;
+    }
     job->next_ms = b.full ? 0 : pause_ms(s, (uint64_t)b.marks);
     /* Rows failed, and none has passed since: this may be an outage. */
     if (b.marks == 0 && s->passed != 0 && !s->blamed && s->failure[0] != '\0') {

@@ -6,6 +6,7 @@
 #include "events/clickhouse/script.h"
 #include "events/delivery/doubt.h"
 #include "events/delivery/pace.h"
+#include "events/persons/link_table.h"
 #include "worker/job.h"
 
 struct person_sender {
@@ -22,6 +23,7 @@ struct person_sender {
     char failure[WORKER_ERROR_BYTES]; /* of a row that is not blamed, until another passes */
     struct doubt doubts[2];           /* of each table */
     bool has_views, warned;
+    struct link_table links;
 };
 
 job_step_fn person_sender_step;

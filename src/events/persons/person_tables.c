@@ -51,18 +51,24 @@ static int run_all(struct script *s, const char *const *sql, struct err *e)
 }
 
 /* Leaves the row in the script's output. */
-static int describe_tables(struct script *s, struct err *e)
+static int describe_tables(struct person_sender *sender, struct err *e)
 {
+    struct script *s = sender->job->clickhouse;
+
     script_recover(s);
     sql_expand(&s->sql, "{{describe the tables}}", &parts);
-    return script_send(s) ? 0 : script_error(s, PERSON_TABLES_FAILED, e);
+    if (!script_send(s)) {
+        return script_error(s, PERSON_TABLES_FAILED, e);
+    }
+    sender->links.is_sorted[shard_index(s->target)] = script_column(s, "sorted_links") != 0;
+    return 0;
 }
 
 /* Creates this shard's tables if they are missing, and folds their identity into *fingerprint. */
 static int find_tables(struct person_sender *sender, int64_t *fingerprint, struct err *e)
 {
     struct script *s = sender->job->clickhouse;
-    int r = describe_tables(s, e);
+    int r = describe_tables(sender, e);
     int64_t replicated = script_column(s, "replicated_tables");
 
     if (r == 0 && replicated != 0 && replicated != TABLE_COUNT) {
@@ -73,10 +79,14 @@ static int find_tables(struct person_sender *sender, int64_t *fingerprint, struc
     if (r == 0 && script_column(s, "person_tables") != PERSON_TABLE_COUNT) {
         sender->has_views = false;
         r = run_all(s, create_tables, e);
-        r = r != 0 ? r : describe_tables(s, e);
+        r = r != 0 ? r : describe_tables(sender, e);
     }
     if (r == 0 && script_column(s, "person_tables") != PERSON_TABLE_COUNT) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse does not list the person tables");
+    }
+    if (r == 0 &&
+        link_table_migrate(&sender->links, sender->job, script_column(s, "copies") != 0)) {
+        r = describe_tables(sender, e);
     }
     uint64_t of_shard = (uint64_t)script_column(s, "fingerprint");
     *fingerprint = (int64_t)(((uint64_t)*fingerprint * 31 + of_shard) & INT64_MAX);
@@ -210,6 +220,7 @@ int person_tables_check(struct person_sender *sender, struct err *e)
     if (r != 0 || resend.fingerprint == known) {
         return r;
     }
+    r = link_table_unsettle(sender->job, e);
     FOR_EACH_SHARD (s, r == 0 && sender->adopted) {
         r = adopt_deletions(sender, e);
     }

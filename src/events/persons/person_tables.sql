@@ -15,13 +15,16 @@
 
 -- The events table counts only among the replicated ones.
 -- name: describe the tables
-WITH name != 'events_v2' AS is_person_table, startsWith(engine, 'Replicated') AS is_replicated
+WITH name IN ('persons_v1', 'person_ids_v1') AS is_person_table, name = 'person_ids_v1_next' AS is_copy,
+  startsWith(engine, 'Replicated') AS is_replicated
 SELECT
   countIf(is_person_table) AS person_tables,
-  countIf(is_replicated) AS replicated_tables,
+  countIf(is_replicated AND NOT is_copy) AS replicated_tables,
+  countIf(is_copy) AS copies,
+  countIf(name = 'person_ids_v1' AND position(sorting_key, 'expires') > 0) AS sorted_links,
   1 + sumIf(bitShiftRight(cityHash64({{identity}}), 4), is_person_table) AS fingerprint
 FROM system.tables
-WHERE database = 'tallyman' AND name IN ('events_v2', 'persons_v1', 'person_ids_v1')
+WHERE database = 'tallyman' AND name IN ('events_v2', 'persons_v1', 'person_ids_v1', 'person_ids_v1_next')
 
 -- Replicas of one table can have different UUIDs. The guard sets a comment after damage.
 -- Releases up to 0.10.0 could lose persons on replicas. They lack this suffix, so an upgrade sends all persons again.

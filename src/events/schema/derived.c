@@ -1,5 +1,6 @@
 /* Gives derived.sql the values that depend on the source and on the kind of engine. */
 #include "events/schema/derived.h"
+#include "events/schema/display.h"
 #include "events/schema/views.h"
 
 SQL_FILE(derived_sql, "src/events/schema/derived.sql");
@@ -13,6 +14,9 @@ SQL_FILE(derived_sql, "src/events/schema/derived.sql");
 #define FROM_TUPLE(n, key)  {key, .sql = "tupleElement(usual, '" key "')"},
 #define TUPLE_FIELD(n, key) ", `" key "` String"
 
+#define TEXT_FIELD(key) ", `" key "` String"
+#define DETAIL(key)     "tupleElement(details, '" key "'), "
+
 static const struct sql_value from_tuple[] = {
     {"events",
      .sql =
@@ -22,8 +26,18 @@ static const struct sql_value from_tuple[] = {
 static const struct sql_value from_json[] = {USUAL_PROPERTIES(FROM_JSON){0}};
 static const struct sql_value from_columns[] = {USUAL_PROPERTIES(FROM_COLUMN){0}};
 
-static const struct sql_value hash[] = {{"ID hash", .sql = ID_HASH("project", "distinct_id")}, {0}};
-static const struct sql_scope common = {derived_sql, hash, NULL};
+static const struct sql_value fixed[] = {
+    {"ID hash", .sql = ID_HASH("project", "distinct_id")},
+    {"with dated links", .sql = WITH_DATED_LINKS},
+    {"daily prefix", .sql = "'" PERSON_DAILY_ID_PREFIX "'"},
+    {"device pattern", .sql = "'" DEVICE_ID_PATTERN "'"},
+    {"details of a profile",
+     .sql = "JSONExtract(properties, 'Tuple({{detail fields}})') AS details"},
+    {"detail fields", .sql = &NAME_KEYS(TEXT_FIELD) EMAIL_KEYS(TEXT_FIELD)[sizeof ", " - 1]},
+    {"names", .sql = "[" NAME_KEYS(DETAIL) "'']"},
+    {"email addresses", .sql = "[" EMAIL_KEYS(DETAIL) "'']"},
+    {0}};
+static const struct sql_scope common = {derived_sql, fixed, NULL};
 
 const struct sql_scope derived_from_json = {NULL, from_json, &common};
 const struct sql_scope derived_from_columns = {NULL, from_columns, &common};

@@ -6,20 +6,26 @@
 
 #define PERSONS_TABLE    "persons_v1"
 #define PERSON_IDS_TABLE "person_ids_v1"
+/* During a migration: the table that will replace it, and afterwards the replaced one. */
+#define NEXT_PERSON_IDS_TABLE PERSON_IDS_TABLE "_next"
 
-#define PERSON_TABLE_DEFINITION(columns, key)                                           \
-    " (project LowCardinality(String), " columns ", version UInt64, is_deleted UInt8) " \
-    "ENGINE = ReplacingMergeTree(version, is_deleted) ORDER BY (project, " key          \
+#define PERSON_TABLE_DEFINITION(columns, more, key)                                        \
+    " (project LowCardinality(String), " columns ", version UInt64, is_deleted UInt8" more \
+    ") ENGINE = ReplacingMergeTree(version, is_deleted) ORDER BY (project, " key           \
     ") " DURABLE_SETTINGS
 
 #define PERSONS_DEFINITION                                                                         \
     PERSON_TABLE_DEFINITION("person_id UUID, is_identified Bool, created_at DateTime64(3,'UTC'), " \
                             "properties String CODEC(ZSTD(1))",                                    \
-                            "person_id")
-/* The key is a hash, so that a tombstone need not keep the id of an erased user. */
+                            "", "person_id")
+/* The key has a hash, so that a tombstone need not keep the id of an erased user. It begins with
+ * `expires` (store/persons/link_expiry.h), so the links that a recent period needs lie together.
+ * The server gives that value with each row; the default serves a copy of an earlier table. */
 #define PERSON_IDS_DEFINITION                                                                      \
     PERSON_TABLE_DEFINITION("id_hash UUID, distinct_id String, person_id UUID, deleted_us UInt64", \
-                            "id_hash")
+                            ", expires UInt16 DEFAULT if(startsWith(distinct_id, 'cookieless_'), " \
+                            "least(intDiv(version, 86400000000) + 2, 65535), 65535)",              \
+                            "expires, id_hash")
 
 // clang-format off
 #define PERSONS_VIEW_LIST(D, C) \
@@ -27,6 +33,9 @@
     C("properties")
 // clang-format on
 #define PERSON_IDS_VIEW_LIST(D, C) D("project") ", " C("distinct_id") ", " C("person_id")
+#define LINKS_VIEW_LIST(D, C)      C("distinct_id") ", " C("person_id") ", " C("expires")
+/* With a list of columns, the view can be created while the table still lacks `expires`. */
+#define LINKS_VIEW_COLUMNS " (distinct_id String, person_id UUID, expires UInt16)"
 
 /* ClickHouse's form of person_id_hash. */
 #define ID_HASH(project, id) "substring(SHA256(concat(" project ", char(0), " id ")), 1, 16)"

@@ -38,6 +38,7 @@
 /* Also there: each event as such a row. The number is the edition in session_table.sql. */
 #define EVENT_PARTS_VIEW "event_parts_v6"
 #define VISITS_VIEW      "visits_v1" /* also there: the rows of the table of that name */
+#define LINKS_VIEW "links" /* also there: person_distinct_ids, with the day on which each expires */
 
 #define COLUMN_READY   "+"
 #define COLUMN_FILLING "-"

@@ -83,6 +83,15 @@
     "getSetting('" TIMELINE_SETTING "')" OWN_PROJECT ") WHERE is_deleted = 0" OWN_PROJECT ")"
 // clang-format on
 
+/* A statement that begins with the first text, {{with dated links}}, can leave out expired links.
+ * manage_query_execute puts the second in its place if the view cannot be used. */
+#define WITH_DATED_LINKS                                                                  \
+    "WITH dated_links AS (SELECT distinct_id, person_id, expires FROM " PROPERTY_DATABASE \
+    "." LINKS_VIEW ")"
+#define WITH_LASTING_LINKS                                                       \
+    "WITH dated_links AS (SELECT distinct_id, person_id, 65535 AS expires FROM " \
+    "person_distinct_ids)"
+
 /* The SELECT of a view on an external server, where row policies select the project. */
 #define EXTERNAL_ROWS(list, table) ISOLATED_ROWS(EXTERNAL_STRICT, list, table, "")
 #define EXTERNAL_EVENTS            EXTERNAL_ROWS(EVENTS_VIEW_LIST, EVENTS_TABLE)

@@ -58,7 +58,7 @@ BYPASSES = [
     "SELECT sum(data_compressed_bytes) AS n FROM system.columns",
 ]
 # The property columns, read directly and through a rewritten statement.
-PROPERTY_VIEWS = ["q_columns.events", "q_columns.person_events", "q_columns.event_parts_v6"]
+PROPERTY_VIEWS = ["q_columns.events", "q_columns.person_events", "q_columns.event_parts_v6", "q_columns.links"]
 PROPERTY_KNOWN = [
     "SELECT toFixedString(_property_0, 9) AS x, toFixedString(_property_17, 9) AS y FROM q_columns.events",
     "SELECT lowCardinalityKeys(_property_0) AS x, lowCardinalityIndices(_property_17) AS y "
@@ -71,6 +71,7 @@ PROPERTY_KNOWN = [
     "SELECT count() AS n FROM q_columns.event_parts_v6 WHERE toDateTime64(began, 9) > 0",
     "SELECT count() AS n FROM q_columns.event_parts_v6 WHERE intDiv(1, toYYYYMMDD(received_at) - 20200101) >= 0",
     "SELECT count() AS n FROM q_columns.event_parts_v6 WHERE accurateCast(first_id, 'UInt8') > 0",
+    "SELECT count() AS n FROM q_columns.links WHERE accurateCast(expires, 'UInt8') > 0",
     "SELECT toFixedString(project, 9) AS x, toFixedString(browser, 9) AS y, byteSize(session_id) AS z, "
     "arrayMap(name -> toFixedString(name, 9), names) AS n FROM q_columns.event_parts_v6",
 ]
@@ -100,7 +101,7 @@ def insert(server, project, count, id, number, received, time, text, sparse, fla
                f"{', '.join([time] * 4 + [user or text] + [text] * 6 + [sparse] * 5)}, {properties} {rows}")
     for target in databases(server):
         target.sql(f"INSERT INTO tallyman.persons_v1 SELECT {project}, {id}, {flag}, {time}, {sparse}, 1, 0 {rows}")
-        target.sql(f"INSERT INTO tallyman.person_ids_v1 SELECT {project}, {id}, {text}, {id}, 0, 1, 0 {rows}")
+        target.sql(f"INSERT INTO tallyman.person_ids_v1 SELECT {project}, {id}, {text}, {id}, 0, 1, 0, {number} {rows}")
         for table in ("events_v2", "persons_v1", "person_ids_v1"):
             target.sql(f"OPTIMIZE TABLE tallyman.{table} FINAL")
 
