@@ -106,16 +106,16 @@ void session_plan_put(struct buf *out, const struct session_plan *plan, const ch
 }
 
 static bool send_for_period(struct script *s, const struct session_plan *plan, const char *sql,
-                            const struct session_period *period, struct sql_value more)
+                            const struct session_period *period, const struct sql_value *more)
 {
     /* An external server has no numbering, so none of its states has the present one. */
     const char *numbering = s->target->embedded ? "(SELECT " BLOCK_NUMBERING ")" : "1";
+    const struct sql_value *values = SQL_VALUES({"since", .sql = NUMBER_TEXT(period->since_s)},
+                                                {"before", .sql = NUMBER_TEXT(period->until_s)},
+                                                {"present numbering", .sql = numbering},
+                                                {"local", .sql = LOCAL_ROWS(s->target->embedded)});
 
-    session_plan_put(&s->sql, plan, sql,
-                     SQL_VALUES({"since", .sql = NUMBER_TEXT(period->since_s)},
-                                {"before", .sql = NUMBER_TEXT(period->until_s)},
-                                {"present numbering", .sql = numbering},
-                                {"local", .sql = LOCAL_ROWS(s->target->embedded)}, more));
+    session_plan_put_in(&s->sql, plan, sql, more, (struct sql_scope){.values = values});
     return script_send(s);
 }
 
@@ -137,8 +137,11 @@ void session_plan_read(struct script *s, struct session_plan *plan, const char *
     *plan =
         (struct session_plan){.lacks_condition_cache = table_of(s)->sessions.lacks_condition_cache};
     statement_put_string(&plan->project, slice_cstr(project));
-    if (!send_for_period(s, plan, "{{plan}}", period != NULL ? period : &all,
-                         (struct sql_value){"unwanted", "0", unwanted})) {
+    if (!send_for_period(
+            s, plan, "{{plan}}", period != NULL ? period : &all,
+            SQL_VALUES(
+                {"unwanted", "0", unwanted},
+                {"first month", .sql = unwanted != NULL ? "1" : "{{first month in doubt}}"}))) {
         return;
     }
     read_stale(s, plan->hours, sizeof plan->hours);
@@ -153,7 +156,7 @@ void session_plan_read(struct script *s, struct session_plan *plan, const char *
     plan->parts = (uint64_t)script_column(s, "parts_before");
     plan->threads = (uint64_t)script_column(s, "threads");
     if (plan->hours[0] != '\0' && plan->intact && unwanted == NULL &&
-        send_for_period(s, plan, "{{stale slices}}", &all, (struct sql_value){0})) {
+        send_for_period(s, plan, "{{stale slices}}", &all, NULL)) {
         read_stale(s, plan->slices, sizeof plan->slices);
     }
 }
@@ -279,9 +282,9 @@ static bool views_have_ids(struct reading *r, const struct session_period *perio
     }
     buf_clear(&r->plan.project); /* without a session table, there is no plan */
     statement_put_string(&r->plan.project, slice_cstr(period->project));
-    if (!send_for_period(
-            &r->s, &r->plan, stored ? "{{timed part or event}}" : "{{timed event}}", period,
-            (struct sql_value){"and is unstored", .sql = stored ? " AND {{stale}}" : ""})) {
+    if (!send_for_period(&r->s, &r->plan, stored ? "{{timed part or event}}" : "{{timed event}}",
+                         period,
+                         SQL_VALUES({"and is unstored", .sql = stored ? " AND {{stale}}" : ""}))) {
         script_recover(&r->s);
         return false;
     }
@@ -311,7 +314,7 @@ void session_table_read(struct query_table *t, const struct session_period *peri
     bool large = period->matches != NULL && out->stored > period->events_max * out->threads;
     FOR_EACH_SHARD (&r.s, large && !r.s.failed) {
         (void)send_for_period(&r.s, &r.plan, "{{estimate}}", period,
-                              (struct sql_value){"matches", .text = period->matches});
+                              SQL_VALUES({"matches", .text = period->matches}));
         out->events += (uint64_t)script_column(&r.s, "total");
         out->matching += (uint64_t)script_column(&r.s, "matching");
         if (r.s.failed && !r.s.unreachable) {

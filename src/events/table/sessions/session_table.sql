@@ -48,7 +48,14 @@ toUInt64OrZero(splitByChar('_', _part)[3])
 -- name: present
 toUInt64(toUnixTimestamp64Milli(now64(3)) + 5000)
 
--- No event of the period arrived before the day `first_arrival`.
+-- name: month of the partition
+if(is_state, 0, toYYYYMM(received_at))
+-- name: first month in doubt
+toYYYYMM(toDateTime64(arrayMin(arrayPushBack(arrayMap(hour -> toInt64(hour) * 3600, state.hours),
+  intDiv(state.until_ms, 1000))), 0, 'UTC'))
+
+-- No event of the period arrived before the day `first_arrival`. The parts of the months before `first_month` are
+-- all stored and valid, and the job does not add to them. So they are counted by the partition key, which reads no file.
 -- name: plan
 WITH
   (SELECT CAST((max(version), toUnixTimestamp64Milli(argMax(received_at, version)), argMax(checked_ms, version),
@@ -64,21 +71,25 @@ WITH
   arrayDistinct(arrayConcat(state.hours, changed_hours, unwanted_hours)) AS hours,
   length(hours) > {{hours max}} AS too_many,
   (SELECT (sum(part_size), minOrNull(received_at)) {{own parts}} AND {{began in period}}) AS period,
-  countIf(received_at < stored_until AND (empty(state.hours) OR NOT has(state.hours, toRelativeHourNum(received_at)))) AS counted
+  {{first month}} AS first_month,
+  (SELECT count() FROM tallyman.sessions_v1 WHERE cityHash64(project) = cityHash64({{project}})
+    AND {{month of the partition}} BETWEEN 1 AND first_month - 1) AS earlier_parts,
+  earlier_parts
+    + countIf(received_at < stored_until AND (empty(state.hours) OR NOT has(state.hours, toRelativeHourNum(received_at)))) AS counted
 SELECT state.version AS last_version, state.numbering AS numbering,
   if(too_many, toInt64(arrayMin(hours)) * 3600000, state.until_ms) AS until_ms,
   if(too_many, '', arrayStringConcat(hours, ',')) AS stale,
-  countIf(received_at < stored_until) AS parts_before,
+  earlier_parts + countIf(received_at < stored_until) AS parts_before,
   toUInt8(counted = state.parts AND (state.version = 0 OR state.edition = {{edition}})
     AND state.checked_ms <= {{present}}) AS intact,
-  toUInt8(notEmpty(hours) OR count() > counted) AS needs_repair,
+  toUInt8(notEmpty(hours) OR earlier_parts + count() > counted) AS needs_repair,
   toUInt8(notEmpty(hours) OR (SELECT count() {{own events}} AND received_at >= stored_until
     AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) > 0) AS incomplete,
   period.1 AS event_total,
   toInt32(toDate32(least(ifNull(period.2, stored_until), stored_until,
     if(empty(hours), stored_until, toDateTime64(arrayMin(hours) * 3600, 3, 'UTC'))))) AS first_arrival,
   toUInt64(getSetting('max_threads')) AS threads
-{{own parts}}
+{{own parts}} AND {{month of the partition}} >= first_month
 SETTINGS final = 0{{no condition cache}}
 
 -- Narrows the plan's stale hours to the slices that have changed. A slice is the hour, and the milliseconds within it
