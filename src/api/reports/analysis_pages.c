@@ -1,7 +1,8 @@
 /* A project's page groups as the SQL function page_group. Each pattern is one replacement, which
  * ClickHouse runs once for each distinct page. A mark keeps later patterns from matching again.
  * For viewers, page_group also hides tokens and email addresses. Exclusions use excluded_as, which
- * does not, so that everyone gets the same totals. `masked` hides email addresses in other texts. */
+ * does not, so that everyone gets the same totals. `masked` hides email addresses in other
+ * texts. */
 #include "api/reports/analysis.h"
 
 #include "events/clickhouse/statement.h"
