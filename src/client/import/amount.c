@@ -128,6 +128,15 @@ static struct slice take_word(struct slice *text)
     return word;
 }
 
+/* Accounting programs write 20.25-. Without cents, that can be a range, or a price in Japan. */
+static bool take_trailing_minus(struct slice digits, struct slice *after)
+{
+    bool has_cents =
+        digits.len > 3 && (digits.ptr[digits.len - 3] == '.' || digits.ptr[digits.len - 3] == ',');
+
+    return has_cents && take_minus(after);
+}
+
 /* Reads what stands before or after the digits: spaces, a minus, parentheses and one currency. */
 static bool read_affixes(struct slice before, struct slice after, struct import_amount *out)
 {
@@ -135,6 +144,7 @@ static bool read_affixes(struct slice before, struct slice after, struct import_
     bool is_prefix = false, apart = false;
 
     after.len -= is_enclosed;
+    out->is_negative = !is_enclosed && take_trailing_minus(out->digits, &after);
     while (before.len > 0) {
         if (take_space(&before)) {
             apart = is_prefix;
