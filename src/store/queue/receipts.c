@@ -17,9 +17,9 @@
 #include "os/os.h"
 #include "store/internal.h"
 
-/* Filling the filter reads every receipt, so it waits until lookups have cost a small share of that.
- * UUIDs in time order all lead to the same cached pages, and a small site gets by without a filter for days.
- * Random ones lead to pages that may have to come from the disk, so a few dozen of them suffice. */
+/* Filling the filter reads every receipt, so it waits until lookups have cost a small share of
+ * that. UUIDs in time order all lead to the same cached pages, so a small site goes without a
+ * filter for days. Random ones may each wait for the disk, so a few dozen of them suffice. */
 constexpr uint64_t KEYS_PER_LOOKUP = 256;
 constexpr uint64_t LOOKUPS_PER_PAGE_READ = 256;
 

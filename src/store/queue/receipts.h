@@ -89,7 +89,8 @@ void receipts_turn_undo(struct store *s);
 bool receipts_due(const struct store *s);
 /* Too many young ones: intake waits for the merge. */
 bool receipts_hold(const struct store *s);
-/* Swaps in a filled filter. Begins the first when lookups need it, and a larger one when the present one is full. */
+/* Swaps in a filled filter. Begins the first when lookups need it, and a larger one when the
+ * present one is full. */
 void receipts_tick(struct store *s);
 
 /* receipt_set.c */
