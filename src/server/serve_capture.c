@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "events/schema/derived.h"
 #include "os/file.h"
 #include "os/os.h"
 
@@ -38,6 +39,7 @@ int serve_capture_options(const struct config *c, struct capture_options *out, s
     if (r != 0) {
         return r;
     }
+    derived_read_zones();
     return c->country_database[0] != '\0' ? country_open(c->country_database, &out->countries, e)
                                           : zone_countries_load(&out->zone_countries, e);
 }

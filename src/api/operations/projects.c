@@ -76,7 +76,7 @@ static void put_project(struct call *call, const struct project *p)
     if (p->enrich) {
         jw_bool(b, "enrich", true);
     }
-    if (p->enrich && call->m->capture != NULL) {
+    if (call->m->capture != NULL) {
         jw_cstr(b, "country_source", country_sources[capture_country_source(call->m->capture)]);
     }
     json_put_name(b, "artifacts");
@@ -751,7 +751,7 @@ static const struct field settings[] = {
         FIELD(TEXT, "cookieless_day", "When cookieless IDs change", .choices = cookieless_days,    \
               .optional = true),                                                                   \
         FIELD(BOOL, "enrich", "Present if enrichment is on", .optional = true),                    \
-        FIELD(TEXT, "country_source", "Where enrichment finds the country",                        \
+        FIELD(TEXT, "country_source", "Where the server finds countries",                          \
               .choices = country_sources, .optional = true),                                       \
         FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true),        \
         FIELD(OBJECT, "exclude", "What its reports leave out; needs project:manage or query:read", \
@@ -793,12 +793,12 @@ static const struct field show_output[] = {
     PROJECT_PROBLEMS_FIELD,
     {0}};
 
-#define CAPTURE_FIELDS                                                                \
-    FIELD(BOOL, "cookieless", "Reject cookieless events that can get no daily ID",    \
-          .optional = true),                                                          \
-        FIELD(TEXT, "cookieless_day", "Whose midnight changes that ID",               \
-              .choices = cookieless_days, .optional = true),                          \
-        FIELD(BOOL, "enrich", "Add the country and profile values to PostHog events", \
+#define CAPTURE_FIELDS                                                             \
+    FIELD(BOOL, "cookieless", "Reject cookieless events that can get no daily ID", \
+          .optional = true),                                                       \
+        FIELD(TEXT, "cookieless_day", "Whose midnight changes that ID",            \
+              .choices = cookieless_days, .optional = true),                       \
+        FIELD(BOOL, "enrich", "Copy the details of PostHog events into profiles",  \
               .optional = true)
 
 static const struct field create_input[] = {
@@ -815,8 +815,9 @@ static const struct field update_input[] = {
     FIELD(OBJECT, "artifacts", "Settings to change; null restores a default", .members = settings,
           .member_options = true, .optional = true),
     FIELD(OBJECT, "exclude",
-          "Replaces what the reports leave out: filter values for hosts and paths, and for persons "
-          "by profile value, as in {\"hosts\":\"localhost\",\"persons\":{\"staff\":\"true\"}}",
+          "Replaces what the reports leave out: filter values for hosts, paths and countries, and "
+          "for persons by profile value, as in "
+          "{\"hosts\":\"localhost\",\"persons\":{\"staff\":\"true\"}}",
           .optional = true),
     FIELD(TEXT, "timezone", "The default time zone of its reports, such as Europe/Berlin",
           .max = PROJECT_ZONE_MAX, .optional = true),

@@ -199,6 +199,8 @@ static void put_period(struct call *call, int64_t days, bool is_month, int64_t u
 
 static int put_selection(struct call *call, const struct input *tests, struct err *e)
 {
+    static const char *const subjects[EXCLUSION_COUNT] = {
+        [EXCLUDED_HOSTS] = "host", [EXCLUDED_PATHS] = "path", [EXCLUDED_COUNTRIES] = "country"};
     struct analysis *a = call->state;
     const char *stored = call_project(call)->exclude;
     struct slice rules = slice_cstr(stored != NULL ? stored : "{}");
@@ -219,7 +221,7 @@ static int put_selection(struct call *call, const struct input *tests, struct er
                        (int)excluded[i].len, excluded[i].ptr);
         } else if (a->excludes[i]) {
             buf_printf(&call->scratch, "text -> %.*s AS is_excluded_%s,\n", (int)excluded[i].len,
-                       excluded[i].ptr, i == EXCLUDED_HOSTS ? "host" : "path");
+                       excluded[i].ptr, subjects[i]);
         }
         buf_free(&excluded[i]);
     }
@@ -241,7 +243,8 @@ static int select_events(struct call *call, const struct input *person_filters, 
 
     r = r != 0 ? r : analysis_put_page_groups(call, &call->scratch, e);
     r = r != 0 ? r : keep(call, &a->report.period, e);
-    if (r == 0 && (a->excludes[EXCLUDED_HOSTS] || a->excludes[EXCLUDED_PATHS])) {
+    if (r == 0 && (a->excludes[EXCLUDED_HOSTS] || a->excludes[EXCLUDED_PATHS] ||
+                   a->excludes[EXCLUDED_COUNTRIES])) {
         const char *stored =
             a->excludes[EXCLUDED_PATHS] ? "{{parts without paths}}" : "{{whole parts}}";
 
@@ -328,14 +331,27 @@ int analysis_write(struct call *call, const char *file, const char *sql,
 {
     const struct analysis *a = call->state;
     bool hosts = a->excludes[EXCLUDED_HOSTS], paths = a->excludes[EXCLUDED_PATHS];
+    bool countries = a->excludes[EXCLUDED_COUNTRIES];
+    /* A search in `properties` would keep a statement from using property columns. */
+    const struct sql_scope of_events = {
+        nullptr,
+        SQL_VALUES({"zone if needed",
+                    .sql = a->reads_country || countries ? "{{zone of the device}}" : "''"},
+                   {"system if needed", .sql = a->reads_system ? "{{system of an app}}" : "''"},
+                   {"mentions $geoip_disable", .sql = "1"}, {"mentions $os_name", .sql = "1"}),
+        &derived_from_json};
     const struct sql_scope shared = {
         analysis_sql,
         SQL_VALUES({"host is kept", .sql = hosts ? "NOT is_excluded_host(site)" : "1"},
                    {"path is kept", .sql = paths ? "NOT is_excluded_path(address)" : "1"},
+                   {"and country is kept",
+                    .sql = countries ? " AND NOT is_excluded_country({{country code}})" : ""},
+                   {"sourced parts", .sql = hosts || paths ? "{{parts with entries}}" : "parts"},
+                   {"rows", .sql = hosts || paths ? "{{tracked with entries}}" : "tracked"},
                    {"profile is kept", .sql = a->tests_profiles ? "{{profile test}}" : "1"},
-                   {"rows", .sql = "tracked"}, {"times of rows", .sql = "tracked"},
-                   {"stream", .sql = "stream"}, {"masked", .sql = analysis_mask_function(call)}),
-        &derived_from_json};
+                   {"times of rows", .sql = "tracked"}, {"stream", .sql = "stream"},
+                   {"masked", .sql = analysis_mask_function(call)}),
+        &of_events};
 
     sql_expand(&call->scratch, sql, &(struct sql_scope){file, values, &shared});
     return keep(call, out, e);

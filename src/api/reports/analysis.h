@@ -49,7 +49,7 @@ extern const char *const analysis_intervals[], *const analysis_ranges[];
     FIELD(TEXT, "sql", "A statement that gives this result from the events"), DELIVERY_FIELD,      \
     FIELD(NUMBER, "sample_share", "The share of persons that was read. Below 1, the counts are "   \
           "estimates, already scaled up; exact turns that off"),                                   \
-    FIELD(TEXTS, "exclusions", "Which of hosts, paths and persons the project leaves out"),        \
+    FIELD(TEXTS, "exclusions", "Which of hosts, paths, persons and countries are left out"),       \
     FIELD(TIME, "made_at", "When the report was finished")
 // clang-format on
 
@@ -59,7 +59,8 @@ struct analysis {
     struct report_plan plan;
     bool excludes[EXCLUSION_COUNT];
     bool tests_profiles;
-    struct operation listing; /* with list_persons, this replaces the call's operation */
+    bool reads_country, reads_system; /* of the events, where they need more properties */
+    struct operation listing;         /* with list_persons, this replaces the call's operation */
 };
 
 int analysis_check_zone(struct slice name, struct err *e) MUST_CHECK; /* only its syntax */

@@ -29,9 +29,9 @@ WHERE {{has not expired}} AND {{is a daily ID}} AND person_id IN (SELECT person_
 (actor IN (SELECT cityHash64(person_id) FROM persons WHERE is_kept_profile(properties) != is_kept_profile('{}')))
   != is_kept_profile('{}')
 
--- For parts of one event each, or if only hosts are excluded.
+-- For parts of one event each, or if no paths are excluded.
 -- name: whole parts
-parts AS (WITH first_page AS address SELECT * FROM all_parts WHERE {{host is kept}} AND {{path is kept}}),
+parts AS (WITH first_page AS address SELECT * FROM all_parts WHERE {{host is kept}} AND {{path is kept}}{{and country is kept}}),
 
 -- A part keeps the events on its pages that are not excluded. Events without a page have their address in `first_page`.
 -- name: parts without paths
@@ -53,5 +53,41 @@ parts AS (
       arrayFilter((element, kept) -> kept, pages, keep) AS kept_pages
     FROM (
       SELECT *, arrayMap(address -> {{path is kept}}, pages) AS keep
-      FROM all_parts WHERE {{host is kept}} AND (pages[1] != '' OR NOT is_excluded_path(first_page)))
+      FROM all_parts WHERE {{host is kept}} AND (pages[1] != '' OR NOT is_excluded_path(first_page)){{and country is kept}})
     WHERE has(keep, 1))),
+
+-- A visit that begins on an excluded page or host keeps its source. So the parts that follow such an entry take its origin.
+-- name: parts with entries
+(SELECT {{origin of the entry}} FROM parts {{join entries}})
+-- name: tracked with entries
+(SELECT {{origin of the entry}} FROM tracked {{join entries}})
+-- name: origin of the entry
+* REPLACE (
+    toLowCardinality(if(began <= entry_until, entry_origins, origins)) AS origins,
+    toLowCardinality(if(began <= entry_until, entry_origin, origin)) AS origin,
+    toLowCardinality(if(began <= entry_until, entry_source, utm_source)) AS utm_source,
+    toLowCardinality(if(began <= entry_until, entry_medium, utm_medium)) AS utm_medium,
+    toLowCardinality(if(began <= entry_until, entry_campaign, utm_campaign)) AS utm_campaign)
+
+-- An entry is the first of a run of excluded views, if it has a source. Without a session ID, a pause ends the run.
+-- name: join entries
+ASOF LEFT JOIN (
+  WITH CAST(entry_origins, 'Array(String)') AS entry_fields
+  SELECT entry_key, run[1].1 AS entry_began, addMinutes(run[-1].2, if(has_pauses, 30, 5000000)) AS entry_until,
+    run[1].3 AS entry_origins, entry_fields[1] AS entry_origin, entry_fields[2] AS entry_source,
+    entry_fields[3] AS entry_medium, entry_fields[4] AS entry_campaign
+  FROM (
+    WITH first_page AS address
+    SELECT {{key of an entry}} AS entry_key, any(timed) AS has_pauses,
+      arraySort(groupArray((began, ended, toString(origins)))) AS excluded_views
+    FROM all_parts WHERE viewed AND NOT ({{host is kept}} AND {{path is kept}}) AND {{entry is in time}}
+    GROUP BY entry_key)
+  ARRAY JOIN arraySplit((own, prior) -> has_pauses AND own.1 > addMinutes(prior, 30),
+    excluded_views, arrayShiftRight(excluded_views.2, 1)) AS run
+  WHERE NOT match(entry_origins, '^.''(?:[$]direct)?''(?:,''''){3},.*,''''.$')) AS entries
+  ON {{key of an entry}} = entry_key AND began >= entry_began
+-- A visitor who signs in keeps their daily ID as anonymous_id.
+-- name: key of an entry
+session_key + if({{has a daily ID}}, cityHash64(anonymous_id), 0)
+-- name: entry is in time
+1

@@ -38,9 +38,12 @@ replaceRegexpAll(replaceRegexpAll({{titles apart}},
 -- The words at the start of a segment become a segment of their own, so that they stay if an ID follows. The last step
 -- removes the separator /\x05 again. A group's name, and a segment that may be an email address, are not divided.
 -- name: titles apart
-replaceRegexpAll({{marked page}},
+replaceRegexpAll({{values apart}},
   '(?s)^\x01.*|/[^/]*(?:@|%(?:25)?40)[^/]*|/(?:(?:[[:alnum:].]{1,11}[_-])+{{word}})?(?:{{short word}})*{{word}}(?:{{word}}|{{short word}})*',
   '\\0/\x05')
+-- Each value of a query becomes a segment too.
+-- name: values apart
+replaceRegexpAll({{marked page}}, '([?&][^=/#?& ]*=)([^&# ]*)', '/\x05\\1/\x05\\2')
 -- It has three or more letters. One of them is not hexadecimal, so no part of a UUID is a word.
 -- name: word
 (?:(?:[A-Z]?[a-f]*{{rare letter}}{{letter}}{2,}|[A-Za-f][a-f]*{{rare letter}}{{letter}}|[A-Za-f][a-f]+{{rare letter}})[_-]+)

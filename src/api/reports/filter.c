@@ -4,7 +4,9 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "base/ensure.h"
 #include "events/clickhouse/statement.h"
+#include "events/schema/country_code.h"
 #include "events/schema/sql.h"
 
 #define VALUES_MAX       100
@@ -31,7 +33,7 @@ static const struct filter_operator {
                  {"lte", BELOW, false, "<="},
                  {0}};
 
-const char *const exclusion_names[] = {"hosts", "paths", "persons", NULL};
+const char *const exclusion_names[] = {"hosts", "paths", "persons", "countries", NULL};
 
 struct values {
     const struct filter *filter;
@@ -86,6 +88,14 @@ static struct slice stored_exclusions(const struct call *call)
     return slice_cstr(project != nullptr && project->exclude != nullptr ? project->exclude : "{}");
 }
 
+static bool is_country_code(struct slice text)
+{
+    char code[COUNTRY_CODE_SIZE];
+
+    /* A reader could take UK for a code, and it would match nothing. */
+    return country_parse(text, code) && slice_eq(text, slice_cstr(code)) && strcmp(code, "UK") != 0;
+}
+
 static int check_kind(const struct filter *f, enum comparison comparison, struct slice text,
                       struct err *e)
 {
@@ -110,6 +120,11 @@ static int check_kind(const struct filter *f, enum comparison comparison, struct
                        "write a page group, or a path without a host or *, as in "
                        "{\"starts_with\":\"/admin/\"}");
     }
+    if (f->kind == FILTER_EXCLUDED_COUNTRY && (comparison != EQUALS || !is_country_code(text))) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "write a country as its two-letter code in upper case, as in \"GB\" or "
+                       "{\"is_not\":[\"DE\",\"AT\"]}");
+    }
     while (*channel != NULL && !slice_eq(text, slice_cstr(*channel))) {
         channel++;
     }
@@ -118,6 +133,20 @@ static int check_kind(const struct filter *f, enum comparison comparison, struct
                        "channel must be direct, search, social, email, paid, ai or other");
     }
     return 0;
+}
+
+static bool may_be_label(struct slice text)
+{
+    return text.len > LABEL_BYTES_MIN &&
+           slice_starts(slice_from(text, text.len - LABEL_DIGITS - strlen(ELLIPSIS)),
+                        SLICE(ELLIPSIS));
+}
+
+static void append_value(struct values *v, struct slice text)
+{
+    ensure(v->count < VALUES_MAX);
+    v->text[v->count++] = text;
+    v->shortened |= may_be_label(text);
 }
 
 static int add_value(struct call *call, struct values *v, const struct filter_operator *op,
@@ -139,10 +168,7 @@ static int add_value(struct call *call, struct values *v, const struct filter_op
     if (text.len == 0 && op->comparison != EQUALS) {
         return err_set(e, ERR_INVALID_REQUEST, "the value of %s must not be empty", op->name);
     }
-    v->text[v->count++] = text;
-    v->shortened |=
-        text.len > LABEL_BYTES_MIN &&
-        slice_starts(slice_from(text, text.len - LABEL_DIGITS - strlen(ELLIPSIS)), SLICE(ELLIPSIS));
+    append_value(v, text);
     return 0;
 }
 
@@ -187,6 +213,71 @@ static void put_comparison(struct buf *sql, const char *subject, enum comparison
     statement_put_strings(sql, v->text, v->count);
 }
 
+static bool has_any_of(struct slice text, const char *bytes)
+{
+    return strpbrk(text.ptr, bytes) != nullptr; /* call_unescape adds a NUL */
+}
+
+/* The page that `text` names if it ends in an empty route, or in the beginning of one: / for /#/.
+ * Otherwise it is empty. */
+static struct slice before_empty_route(struct slice text)
+{
+    const char *route = memchr(text.ptr, '#', text.len);
+
+    if (route == nullptr || (strcmp(route, "#") != 0 && strcmp(route, "#!") != 0 &&
+                             strcmp(route, "#/") != 0 && strcmp(route, "#!/") != 0)) {
+        return SLICE("");
+    }
+    return slice_of(text.ptr, (size_t)(route - text.ptr));
+}
+
+/* Appends "OR" and a comparison, unless there are no values. */
+static void put_alternative(struct buf *sql, const char *subject, enum comparison comparison,
+                            const struct values *v)
+{
+    if (v->count != 0) {
+        buf_put_cstr(sql, " OR ");
+        put_comparison(sql, subject, comparison, v);
+    }
+}
+
+/* So / also matches /?p=12, and "p" is not found in it. The value /? matches only / itself. */
+static void put_page_comparison(struct buf *sql, const char *subject, enum comparison comparison,
+                                const struct values *v)
+{
+    struct values whole = {}, without_query = {}, only_bare = {}, without_route = {};
+    struct buf path = {};
+
+    for (const struct slice *text = v->text; text < v->text + v->count; text++) {
+        /* Such a beginning ends before the query, which therefore need not be cut. */
+        bool is_short_prefix = comparison == STARTS_WITH && !has_any_of(*text, "#");
+        bool is_whole = has_any_of(*text, "?=") || is_short_prefix;
+
+        append_value(is_whole ? &whole : &without_query, *text);
+        if (!is_whole && may_be_label(*text)) { /* its query may have been cut off */
+            append_value(&whole, *text);
+        }
+        if (comparison == EQUALS && text->len > 1 && text->ptr[text->len - 1] == '?') {
+            append_value(&only_bare, slice_of(text->ptr, text->len - 1));
+        }
+        if (comparison != CONTAINS && before_empty_route(*text).len != 0) {
+            append_value(&without_route, before_empty_route(*text));
+        }
+    }
+    buf_printf(&path, "replaceRegexpOne(toLowCardinality(%s), '[?][^ #]+', '')%c", subject, '\0');
+    sql->failed |= path.failed;
+    const char *bare = path.failed ? "" : path.ptr;
+
+    put_comparison(sql, whole.count != 0 ? subject : bare, comparison,
+                   whole.count != 0 ? &whole : &without_query);
+    if (whole.count != 0) {
+        put_alternative(sql, bare, comparison, &without_query);
+    }
+    put_alternative(sql, subject, EQUALS, &only_bare);
+    put_alternative(sql, bare, EQUALS, &without_route);
+    buf_free(&path);
+}
+
 static int put_operator(struct call *call, struct buf *sql, struct filter *f,
                         const struct filter_operator *op, struct slice json, struct err *e)
 {
@@ -197,10 +288,12 @@ static int put_operator(struct call *call, struct buf *sql, struct filter *f,
     }
     f->negated = op->negated;
     buf_put_cstr(sql, op->negated && f->mode != FILTER_ONE ? "NOT (" : "(");
-    put_comparison(sql, f->subject, op->comparison, &v);
+    auto compare = f->of_pages ? put_page_comparison : put_comparison;
+
+    compare(sql, f->subject, op->comparison, &v);
     for (size_t i = 0; i < sizeof f->others / sizeof *f->others && f->others[i] != NULL; i++) {
         buf_put_cstr(sql, " OR ");
-        put_comparison(sql, f->others[i], op->comparison, &v);
+        compare(sql, f->others[i], op->comparison, &v);
     }
     buf_put_char(sql, ')');
     return 0;
@@ -237,7 +330,8 @@ static int put_bound(struct buf *sql, const struct filter *f, const struct filte
 
     if (f->kind != FILTER_TEXT) {
         return err_set(e, ERR_INVALID_REQUEST,
-                       "%s compares numbers, so it cannot test a host, a path or a channel",
+                       "%s compares numbers, so it cannot test a host, a path or a channel, nor "
+                       "exclude a country",
                        op->name);
     }
     if (!read_number(json, text, &number)) {
@@ -380,7 +474,8 @@ static int put_excluded_paths(struct call *call, struct buf *sql, struct slice t
     /* A missing slash cannot be refused, because a screen's name has none. */
     struct filter f = {.subject = "text",
                        .others = {"substring(text, 1 + startsWith(text, '/'))"},
-                       .mode = FILTER_ANY};
+                       .mode = FILTER_ANY,
+                       .of_pages = true};
 
     if (groups != NULL) {
         f.kind = FILTER_EXCLUDED_PATH;
@@ -405,9 +500,15 @@ int filter_read_exclusions(struct call *call, struct slice rules, const struct s
             i++;
         }
         if (i == EXCLUSION_COUNT || conditions[i].len != 0) {
-            r = err_set(e, ERR_INVALID_REQUEST, "exclude can have only hosts, paths and persons");
+            r = err_set(e, ERR_INVALID_REQUEST,
+                        "exclude can have only hosts, paths, countries and persons");
         } else if (i == EXCLUDED_HOSTS) {
             struct filter f = {.subject = "lower(text)", .mode = FILTER_ANY, .kind = FILTER_HOST};
+
+            r = filter_put(call, &conditions[i], &f, test, e);
+        } else if (i == EXCLUDED_COUNTRIES) {
+            struct filter f = {
+                .subject = "text", .mode = FILTER_ANY, .kind = FILTER_EXCLUDED_COUNTRY};
 
             r = filter_put(call, &conditions[i], &f, test, e);
         } else if (i == EXCLUDED_PATHS) {

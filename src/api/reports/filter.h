@@ -17,7 +17,13 @@ enum filter_mode {
 };
 
 /* Values that the subject can never have are refused. */
-enum filter_kind { FILTER_TEXT, FILTER_HOST, FILTER_CHANNEL, FILTER_EXCLUDED_PATH };
+enum filter_kind {
+    FILTER_TEXT,
+    FILTER_HOST,
+    FILTER_CHANNEL,
+    FILTER_EXCLUDED_PATH,
+    FILTER_EXCLUDED_COUNTRY
+};
 
 struct filter {
     const char *subject;
@@ -26,7 +32,8 @@ struct filter {
     struct slice stored_rules; /* likewise: the exclusions so far, whose paths can stay */
     enum filter_mode mode;
     enum filter_kind kind;
-    bool negated; /* the result of FILTER_ONE */
+    bool of_pages; /* only a value with ? or = is compared with a page's query */
+    bool negated;  /* the result of FILTER_ONE */
 };
 
 /* Appends a condition in parentheses. The subjects are copied as they are. */
@@ -44,7 +51,13 @@ int filter_put_profile(struct call *call, struct buf *sql, enum filter_mode mode
                        struct slice tests, struct err *e) MUST_CHECK;
 
 /* What a project leaves out of its reports, as conditions on `text` or `profile`. */
-enum exclusion { EXCLUDED_HOSTS, EXCLUDED_PATHS, EXCLUDED_PERSONS, EXCLUSION_COUNT };
+enum exclusion {
+    EXCLUDED_HOSTS,
+    EXCLUDED_PATHS,
+    EXCLUDED_PERSONS,
+    EXCLUDED_COUNTRIES,
+    EXCLUSION_COUNT
+};
 extern const char *const exclusion_names[];
 /* A condition stays empty if `rules` has none of its kind. The caller frees them in any case.
  * New rules are checked against `groups`, a JSON array of page groups. Pass NULL for stored rules,

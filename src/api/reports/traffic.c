@@ -30,7 +30,7 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
     X("mediums", "medium", MASKED("utm_medium"), ON_ORIGIN, rated, BY_ORIGIN("utm_medium"))       \
     X("campaigns", "campaign", MASKED("utm_campaign"), ON_ORIGIN, rated,                          \
       BY_ORIGIN("utm_campaign"))                                                                  \
-    X("countries", "country", "country", ON_ORIGIN, rated, BY_ORIGIN("$geoip_country_code"))      \
+    X("countries", "country", "{{country code}}", ON_ORIGIN, rated, BY_ORIGIN("country"))         \
     X("devices", "device", "device_type", ON_ORIGIN, rated, BY_ORIGIN("$device_type"))            \
     X("browsers", "browser", "browser", ON_ORIGIN, rated, BY_ORIGIN("$browser"))                  \
     X("events", "event", MASKED("name"), ON_EVENT, entry, "Events other than views, by name")     \
@@ -131,7 +131,8 @@ static int add_condition(struct call *call, struct conditions *c, const struct t
     buf_put_cstr(&subject, is_page ? ")" : "");
     buf_put_char(&subject, '\0');
     struct filter f = {.subject = subject.failed ? "" : subject.ptr,
-                       .mode = t->condition >= FIRST_GOAL ? FILTER_ONE : FILTER_ALL};
+                       .mode = t->condition >= FIRST_GOAL ? FILTER_ONE : FILTER_ALL,
+                       .of_pages = is_page};
     if (t->condition == ON_HOST) {
         f.kind = FILTER_HOST;
     } else if (strcmp(t->name, "channel") == 0) {
@@ -343,7 +344,7 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
                                          : "{{host passes}} AND notEmpty({{passing pages}})"},
         {"counts",
          .sql = many && !filtered ? "{{counts of many parts}}" : "{{counts of sessions}}"},
-        {"parts of sessions", .sql = pauses ? "{{rows with sessions}}" : "tracked"},
+        {"parts of sessions", .sql = pauses ? "{{rows with sessions}}" : "{{rows}}"},
         {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
         {"for filters", .sql = filtered ? "{{filtered sessions}}" : ""},
         {"sessions to count", .sql = baseline ? "{{sessions and the baseline}}" : sessions},
@@ -354,6 +355,7 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
         {"listed exit", .sql = s.exits ? "exit_path" : "''"},
         {"listed pages", .sql = s.pages ? "seen" : "emptyArrayString()"},
         {"listed events", .sql = s.events ? "sent" : "emptyArrayString()"},
+        {"listed country", .sql = traffic_wants(call, "countries") ? "{{country code}}" : "''"},
         {"listed channel", .sql = traffic_wants(call, "channels") ? "{{channel}}" : "''"},
         {"and pages and events",
          .sql = s.pages || s.events ? "{{counts of pages and events}}" : ""},
@@ -373,8 +375,8 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
     report->since_s -= from_first ? MONTH_S : 0;
     report->matches = SLICE("part_size");
     report->cost = COST;
-    return analysis_write(call, NULL, "{{origin passes}} " PART_COLUMNS, values, &report->columns,
-                          e);
+    return analysis_write(call, NULL, "{{origin passes}} {{rows}} " PART_COLUMNS, values,
+                          &report->columns, e);
 }
 
 static int query_traffic(struct call *call, struct err *e)

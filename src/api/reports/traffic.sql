@@ -105,7 +105,7 @@ listed AS (
   WITH if(is_current, 'current', 'previous') AS period,
     if(kind = 'origins' AND amounts > 0, name, '[]') AS origins,
     CAST(origins, 'Array(String)') AS fields,
-    fields[1] AS origin, fields[2] AS utm_source, fields[3] AS utm_medium
+    fields[1] AS origin, fields[2] AS utm_source, fields[3] AS utm_medium, fields[5] AS country
   SELECT row.1 AS list, row.2 AS item, row.3 AS k, kind = 'visits' AS of_visits,
     kind IN ('visits', 'origins', 'entry_pages') AS has_rates,
     is_current, by_person, people, amounts, sizes, entry_count, bounces, seconds, live
@@ -117,7 +117,7 @@ listed AS (
       ('sources', {{masked}}(utm_source), 0),
       ('mediums', {{masked}}(utm_medium), 0),
       ('campaigns', {{masked}}({{campaign field}}), 0),
-      ('countries', {{country field}}, 0),
+      ('countries', {{listed country}}, 0),
       ('devices', {{device field}}, 0),
       ('browsers', {{browser field}}, 0),
       ('operating_systems', {{system field}}, 0),
@@ -264,16 +264,17 @@ if(timed, stream, session_key) IN (
     SELECT groupArray(if(timed, stream, session_key) AS own_key) AS all_keys,
       groupArrayIf(own_key, viewed AND NOT timed) AS visit_keys,
       groupArrayIf(own_key, viewed AND {{view passes}}) AS passing_keys
-    FROM tracked
+    FROM {{rows}}
     WHERE device_type != '$crawler'
     GROUP BY person
     HAVING notEmpty(passing_keys)))
 
+-- name: entry is in time
+began >= toDateTime64(toDateTime(earlier_day, zone), 6) AND began < toDateTime64(until, 6)
+
 -- The fields of the arrays and tuples above. An alias for each would add to the time that planning takes.
 -- name: campaign field
 fields[4]
--- name: country field
-fields[5]
 -- name: device field
 fields[6]
 -- name: browser field

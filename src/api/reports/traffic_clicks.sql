@@ -26,9 +26,6 @@ replaceRegexpOne(extract({{clicked URL}}, '(?i)^(?:https?:)?//[^?#]+'), '^([^/]*
 -- The rest of an address can be a secret, so viewers get only this. Browsers read a backslash as a slash.
 -- name: outbound host
 lower(extract({{clicked URL}}, '(?i)^(?:https?:)?//(?:[^/?#\\\\]*@)?([^/?#\\\\:@]*)(?::[0-9]*)?(?:[/?#\\\\]|$)'))
--- name: link leaves the site
-NOT ifNull(nullIf(extract(link_host, {{domain of a host}}), '') = extract(site, {{domain of a host}})
-  AND cutToFirstSignificantSubdomain(link_host) = cutToFirstSignificantSubdomain(site), 0)
 -- name: clicked URL
 JSONExtractString(properties, '$external_click_url')
 

@@ -68,6 +68,7 @@ bool traffic_visits_rules(struct store *store, const char *name, struct visit_ru
     struct manage *m = calloc(1, sizeof *m);
     struct arena arena = {0};
     struct analysis a = {0};
+    struct slice sourced = SLICE("parts");
     struct err e = {0};
 
     if (m == NULL) {
@@ -78,7 +79,8 @@ bool traffic_visits_rules(struct store *store, const char *name, struct visit_ru
     const struct project *project = control_project(control, slice_cstr(name));
     struct call call = {.m = m, .arena = &arena, .state = &a, .project = project ? project->id : 0};
     if (project != NULL && analysis_check_zone(slice_cstr(zone_of_days(project)), &e) == 0 &&
-        analysis_read_exclusions(&call, &e) == 0 && !a.tests_profiles) {
+        analysis_read_exclusions(&call, &e) == 0 && !a.tests_profiles &&
+        analysis_write(&call, nullptr, "{{sourced parts}}", nullptr, &sourced, &e) == 0) {
         out->hash = hash_rules(project, &a);
         (void)snprintf(out->zone, sizeof out->zone, "%s", zone_of_days(project));
     }
@@ -87,6 +89,8 @@ bool traffic_visits_rules(struct store *store, const char *name, struct visit_ru
     buf_put_slice(&out->parts, a.report.kept_parts.len != 0
                                    ? a.report.kept_parts
                                    : SLICE("parts AS (SELECT * FROM all_parts),"));
+    buf_printf(&out->parts, "\nsourced_parts AS (SELECT * FROM %.*s),", (int)sourced.len,
+               sourced.ptr);
     buf_free(&call.scratch);
     arena_free(&arena);
     free(m);
@@ -232,9 +236,11 @@ static void put_statement(struct buf *sql, const struct call *call, const struct
 int traffic_visits_write(struct call *call, struct err *e)
 {
     /* The table has these as columns. */
-    const struct sql_scope columns = {
-        NULL, SQL_VALUES({"origin's owner", .sql = "referrer"}, {"channel", .sql = "channel"}),
-        &derived_from_json};
+    const struct sql_scope columns = {NULL,
+                                      SQL_VALUES({"origin's owner", .sql = "referrer"},
+                                                 {"channel", .sql = "channel"},
+                                                 {"country code", .sql = "country"}),
+                                      &derived_from_json};
     struct analysis *a = call->state;
     struct conditions c = {.scope = &columns};
     struct slice periods = {0};

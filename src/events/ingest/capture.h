@@ -8,7 +8,7 @@
 #define INGEST_CAPTURE_CAPTURE_H
 
 #include "events/ingest/country.h"
-#include "events/ingest/zone_countries.h"
+#include "events/schema/zone_countries.h"
 #include "http/forwarded.h"
 #include "http/http.h"
 #include "store/projects/control.h"
@@ -38,7 +38,7 @@ struct capture_options {
 struct capture *capture_new(struct store *store, const struct capture_options *options,
                             void (*on_committed)(void *ctx), void *ctx);
 void capture_attach(struct capture *c, struct store *store);
-/* Where enrichment finds countries. Time zones serve only without a header and a database. */
+/* Where capture finds countries. Time zones serve only profiles, without a header and a database. */
 enum country_source { COUNTRY_FROM_ADDRESS, COUNTRY_FROM_ZONE, COUNTRY_NONE };
 enum country_source capture_country_source(const struct capture *c);
 /* Where UUIDs with a pruned receipt are looked up. Borrowed; may be NULL. */

@@ -44,25 +44,6 @@ void country_close(struct country_database *db)
     }
 }
 
-bool country_parse(struct slice text, char out[COUNTRY_CODE_SIZE])
-{
-    char code[COUNTRY_CODE_SIZE] = "";
-
-    if (text.len != 2 || slice_eq_fold(text, SLICE("XX")) || slice_eq_fold(text, SLICE("ZZ"))) {
-        return false;
-    }
-    for (size_t i = 0; i < text.len; i++) {
-        int letter = ascii_lower(text.ptr[i]);
-
-        if (letter < 'a' || letter > 'z') {
-            return false;
-        }
-        code[i] = (char)(letter - 'a' + 'A');
-    }
-    memcpy(out, code, sizeof code);
-    return true;
-}
-
 static bool read_code(MMDB_entry_s *entry, const char *const *path, char out[COUNTRY_CODE_SIZE])
 {
     MMDB_entry_data_s data;

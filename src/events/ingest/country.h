@@ -3,9 +3,7 @@
 #define INGEST_COUNTRY_H
 
 #include "base/err.h"
-#include "base/slice.h"
-
-#define COUNTRY_CODE_SIZE 3
+#include "events/schema/country_code.h"
 
 struct country_database;
 
@@ -16,7 +14,5 @@ void country_close(struct country_database *db);
 /* False if db is NULL, the text is not an address, or the database has no country for it. */
 bool country_of_address(const struct country_database *db, const char *address,
                         char out[COUNTRY_CODE_SIZE]);
-/* Copies a two-letter code in upper case. False for other text and for the codes of "unknown". */
-bool country_parse(struct slice text, char out[COUNTRY_CODE_SIZE]);
 
 #endif

@@ -1,7 +1,12 @@
 /* Gives derived.sql the values that depend on the source and on the kind of engine. */
 #include "events/schema/derived.h"
+
+#include <pthread.h>
+
+#include "events/schema/bot_pattern.h"
 #include "events/schema/display.h"
 #include "events/schema/views.h"
+#include "events/schema/zone_countries.h"
 
 SQL_FILE(derived_sql, "src/events/schema/derived.sql");
 
@@ -26,6 +31,9 @@ static const struct sql_value from_tuple[] = {
 static const struct sql_value from_json[] = {USUAL_PROPERTIES(FROM_JSON){0}};
 static const struct sql_value from_columns[] = {USUAL_PROPERTIES(FROM_COLUMN){0}};
 
+/* Written once, by read_zones. */
+static struct buf zone_names, zone_codes;
+
 static const struct sql_value fixed[] = {
     {"ID hash", .sql = ID_HASH("project", "distinct_id")},
     {"with dated links", .sql = WITH_DATED_LINKS},
@@ -36,6 +44,10 @@ static const struct sql_value fixed[] = {
     {"detail fields", .sql = &NAME_KEYS(TEXT_FIELD) EMAIL_KEYS(TEXT_FIELD)[sizeof ", " - 1]},
     {"names", .sql = "[" NAME_KEYS(DETAIL) "'']"},
     {"email addresses", .sql = "[" EMAIL_KEYS(DETAIL) "'']"},
+    {"bot pattern", .sql = BOT_PATTERN},
+    {"bot context", .sql = BOT_CONTEXT},
+    {"zone names", .text = &zone_names},
+    {"zone countries", .text = &zone_codes},
     {0}};
 static const struct sql_scope common = {derived_sql, fixed, NULL};
 
@@ -44,6 +56,25 @@ const struct sql_scope derived_from_columns = {NULL, from_columns, &common};
 static const struct sql_value column_view[] = {{"events", .sql = PROPERTY_DATABASE ".events"}, {0}};
 const struct sql_scope derived_from_column_view = {NULL, column_view, &derived_from_columns};
 const struct sql_scope derived_from_one_parse = {NULL, from_tuple, &derived_from_json};
+
+/* Without memory, every statement that needs the zones fails for that reason. */
+static void read_zones(void)
+{
+    struct zone_countries *table;
+
+    zone_names.failed = zone_countries_load(&table, &(struct err){}) != 0;
+    if (table != nullptr) {
+        zone_countries_list(table, &zone_names, &zone_codes);
+    }
+    zone_countries_free(table);
+}
+
+void derived_read_zones(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+
+    (void)pthread_once(&once, read_zones);
+}
 
 void derived_put_line(struct buf *out, const char *sql, bool embedded)
 {
@@ -54,6 +85,7 @@ void derived_put_line(struct buf *out, const char *sql, bool embedded)
                    {"own project", .sql = embedded ? OWN_PROJECT : ""});
     size_t start = out->len;
 
+    derived_read_zones();
     sql_expand(&parts, "{{event parts}}", &derived_from_column_view);
     sql_expand(out, sql, &(struct sql_scope){NULL, engine, &derived_from_json});
     buf_free(&parts);

@@ -36,7 +36,7 @@
 
 #define SESSION_PARTS_VIEW "session_parts" /* in that database: the rows of the session table */
 /* Also there: each event as such a row. The number is the edition in session_table.sql. */
-#define EVENT_PARTS_VIEW "event_parts_v6"
+#define EVENT_PARTS_VIEW "event_parts_v7"
 #define VISITS_VIEW      "visits_v1" /* also there: the rows of the table of that name */
 #define LINKS_VIEW "links" /* also there: person_distinct_ids, with the day on which each expires */
 

@@ -1,4 +1,4 @@
-"""The country and the profile values that a project with `enrich` adds to PostHog events."""
+"""The country that capture adds to PostHog events, and the profile values of a project with `enrich`."""
 import contextlib
 import ipaddress
 import json
@@ -85,8 +85,9 @@ def stored(project):
 
 
 def countries_of(project, zones):
-    assert project.batch([event({"$timezone": zone}, "click") for zone in zones]).status == 200
-    return {row["$timezone"]: row.get(COUNTRY) for row in stored(project)}
+    """Those that the profile gets."""
+    assert project.batch([event({"$timezone": zone}) for zone in zones]).status == 200
+    return {row["$timezone"]: row.get("$set", {}).get(COUNTRY) for row in stored(project)}
 
 
 def country_source(project):
@@ -104,13 +105,14 @@ def persons(running):
         return db.execute("SELECT * FROM persons").fetchall()
 
 
-def test_only_projects_with_the_setting_are_enriched(shared):
+def test_only_projects_with_the_setting_are_enriched_but_all_get_the_country_of_an_address(shared):
     on, never, off = enriched(shared), shared.project(), enriched(shared)
     shared.server.cli("project", "set", off.name, "--no-enrich", check=0)
     for project in (on, never, off):
         project.batch([event({"$browser": "Chrome"})], FROM_FRANCE)
-    assert stored(never) == stored(off) == [{"$browser": "Chrome"}]
-    assert stored(on)[0][COUNTRY] == "FR"
+    assert stored(never) == stored(off) == [{"$browser": "Chrome", COUNTRY: "FR"}]
+    assert stored(on)[0][COUNTRY] == stored(on)[0]["$set"][COUNTRY] == "FR"
+    assert country_source(never) == "address"
 
 
 def test_turning_it_on_warns_if_the_server_has_no_source_of_countries(shared, tmp_path):
@@ -154,12 +156,13 @@ def test_a_zones_own_row_wins_over_its_link(tmp_path):
 def test_the_zones_country_follows_the_events_options_and_fills_the_profile(plain):
     project, never, tokyo = enriched(plain), plain.project(), {"$timezone": "Asia/Tokyo"}
     cases = [({"$geoip_disable": True}, None), ({COUNTRY: "SE"}, "SE"), ({"$ip": FRENCH}, "JP")]
-    project.batch([event(tokyo | more, "click") for more, _ in cases])
-    project.batch([event(tokyo, "click")], historical_migration=True)
+    project.batch([event(tokyo | more) for more, _ in cases])
+    project.batch([event(tokyo)], historical_migration=True)
     escaped = json.dumps({"api_key": project.token, "batch": [event(tokyo, "$screen")]}).replace("/", "\\/")
     assert plain.post("/batch", escaped.encode()).status == 200
-    assert [row.get(COUNTRY) for row in stored(project)] == [code for _, code in cases] + ["JP", "JP"]
-    assert profile(project) == {COUNTRY: "JP", "$initial_geoip_country_code": "JP"}
+    assert [row.get("$set", {}).get(COUNTRY) for row in stored(project)] == [code for _, code in cases] + ["JP", "JP"]
+    assert [row.get(COUNTRY) for row in stored(project)] == [None, "SE", None, None, None]
+    assert profile(project) == {COUNTRY: "JP", "$initial_geoip_country_code": "SE"}
     assert countries_of(never, ["Asia/Tokyo"]) == {"Asia/Tokyo": None}
 
 
@@ -184,17 +187,16 @@ def test_a_project_enriched_before_the_upgrade_uses_zones():
         server.start()
         for project in renewed, untouched:
             project.batch([event({"$timezone": "Asia/Tokyo", "$os": "iOS"})])
-            assert (country_source(project), stored(project)[0].get(COUNTRY)) == ("timezone", "JP")
+            assert (country_source(project), profile(project)[COUNTRY]) == ("timezone", "JP")
             assert profile(project)["$os"] == "iOS"
 
 
-def test_a_mobile_apps_os_name_fills_a_missing_os(plain):
+def test_a_mobile_apps_os_name_fills_a_missing_os_in_the_profile(plain):
     project = enriched(plain)
     unchanged = [{"$os_name": "iOS", "$os": "own"}, {"$os_name": "iOS", "$os": None}, {"$os_name": None}]
-    project.batch([event(properties, "tap") for properties in [{"$os_name": "iOS"}, *unchanged]])
-    assert stored(project) == [{"$os_name": "iOS", "$os": "iOS"}, *unchanged]
-    project.batch([event({"$os_name": "Android"}, "$screen")])
-    assert profile(project) == dict.fromkeys(["$os", "$os_name", "$initial_os", "$initial_os_name"], "Android")
+    project.batch([event(properties, "$screen") for properties in [{"$os_name": "Android"}, *unchanged]])
+    assert [row["$set"] for row in stored(project)] == [{"$os_name": "Android", "$os": "Android"}, *unchanged]
+    assert "$os" not in stored(project)[0] and profile(project)["$initial_os"] == "Android"
 
 
 def test_a_servers_operating_system_stays_out_of_the_profile(plain):

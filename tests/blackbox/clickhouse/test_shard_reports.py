@@ -15,7 +15,7 @@ from compared_answers import first_difference
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 FALLBACK = "failed on the session table"
-VIEW, LOCAL_VIEW = "q_columns.event_parts_v6", "q_local_columns.event_parts_v6"
+VIEW, LOCAL_VIEW = "q_columns.event_parts_v7", "q_local_columns.event_parts_v7"
 PAUSES, SAMPLE = "ASOF LEFT JOIN", "sender IN (SELECT sender FROM links)"
 LONG_AGO = "toDateTime('2025-03-04 00:00:00', 'UTC')"
 OTHERS = [("trend", {"breakdown": "$browser"}), ("retention", {"interval": "hour"}),
@@ -217,7 +217,7 @@ def test_a_refusal_to_create_the_table_stops_nothing(pair, leftover):
     pair.server.refused[0] = rb"^CREATE OR REPLACE TABLE q_columns.event_parts"
     pair.restart()
     check_without_view(pair)
-    assert "cannot create the table event_parts_v6" in pair.server.log
+    assert "cannot create the table event_parts_v7" in pair.server.log
     pair.server.refused.clear()
     pair.restart()
     assert first.sql(f"SHOW CREATE {VIEW}").count("Distributed") == 1
@@ -227,7 +227,7 @@ def test_only_the_second_shards_readers_lack_the_right_to_the_view(pair):
     pair.fill()
     second = pair.shards[1]
     xml = (second.path / "users.d/tallyman.xml").read_text()
-    second.write("users.d", xml.replace("event_parts_v6", "event_parts_v4"))
+    second.write("users.d", xml.replace("event_parts_v7", "event_parts_v4"))
     second.restart()
     pair.restart()
     check_without_view(pair, ["query_table_unused"])

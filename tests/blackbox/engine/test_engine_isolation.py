@@ -177,7 +177,7 @@ def test_every_table(world):
     assert "`q`.`events`" in seen
     views = ("events", "raw_events", "persons", "person_distinct_ids", "person_events", "sessions", "groups")
     assert seen <= {*(f"`q`.`{view}`" for view in views), "`q_columns`.`events`", "`q_columns`.`person_events`",
-                    "`q_columns`.`user_events`", "`q_columns`.`event_parts_v6`", "`q_columns`.`links`",
+                    "`q_columns`.`user_events`", "`q_columns`.`event_parts_v7`", "`q_columns`.`links`",
                     *(f"`system`.`{t}`" for t in (
         "one", "numbers", "numbers_mt", "zeros", "zeros_mt", "tables", "columns", "databases", "functions",
         "table_functions", "formats", "data_type_families")), "system.tables", "system.columns"}, seen

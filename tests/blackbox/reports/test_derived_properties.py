@@ -92,6 +92,19 @@ def test_it_is_a_breakdown_and_a_filter_but_not_for_viewers(site, name, event, c
         site.call("get-trend", "trend", 403, DAY | request, viewer)
 
 
+def test_a_link_to_the_sites_own_domain_is_not_outbound(site):
+    links = {"https://partner.example/a": True, "https://notshop.example/": True, "https://shop.example.org/": True,
+             "https://docs.shop.example/": False, "https://SHOP.example:8443/": False, "": False}
+    batch = [{"event": "click", "distinct_id": "ann", "timestamp": "2025-05-01T12:00:00Z",
+              "properties": {"$host": "www.shop.example", "$external_click_url": url}} for url in links]
+    assert site.request("POST", "/batch", {"api_key": site.token, "batch": batch}).status == 200
+    site.server.settle(site.name)
+    request = {"from": "2025-05-01", "to": "2025-05-01", "breakdown": "$outbound_link"}
+    totals = site.call("get-trend", "trend", 200, request)["totals"]
+    assert {row["value"] for row in totals} == {"", *filter(links.get, links)}
+    site.call("get-trend", "trend", 403, request, site.key("reports:read"))
+
+
 def test_an_error_is_dated_by_the_events_that_the_report_counts(site):
     sent = [{"event": "$exception", "distinct_id": "ann", "uuid": str(uuid.uuid4()), "timestamp": f"2025-04-{time}Z",
              "properties": raised(f"Order {1000 + n}") | {"$host": host, "plan": plan, "seconds": n}}

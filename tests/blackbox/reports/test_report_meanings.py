@@ -253,7 +253,7 @@ def test_the_traffic_report_warns_for_each_period_with_merged_cookieless_visitor
 
 def test_a_reader_without_the_right_to_the_view_of_event_parts_still_gets_reports():
     def as_released(xml):
-        older, count = re.subn(r", SELECT ON `q_columns`\.event_parts_v6", "", xml)
+        older, count = re.subn(r", SELECT ON `q_columns`\.event_parts_v7", "", xml)
         assert count
         return older
 

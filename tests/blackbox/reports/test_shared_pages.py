@@ -16,7 +16,7 @@ PAGES = {"/#/access_token=SECRET&refresh_token=SECRET": "/", "/#!/id_token=a/SEC
          "/#/in;token=SECRET": "/#/in", "/#/a/b/token=SECRET": "/#/a/b", "/#/in?SECRET": "/#/in",
          "/in?token=SECRET": "/in", "/in;jsessionid=SECRET": "/in", "/in&token=SECRET": "/in",
          "/in%3Ftoken=SECRET": "/in", "/r&d/size=9": "/r&d", "/access_token=SECRET&a=b": "/",
-         "/in/a%5Bb%5D=SECRET/c": "/in", "/#/r&d": "/#/r&d", "/#/": "/#/"}
+         "/in/a%5Bb%5D=SECRET/c": "/in", "/#/r&d": "/#/r&d", "/#/": "/"}
 VIEWS = [*(({name: start + sent}, page) for sent, page in PAGES.items()
            for name, start in (("$current_url", "https://a.example"), ("$pathname", ""), ("path", ""),
                                ("$screen_name", ""))),

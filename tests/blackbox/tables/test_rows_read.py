@@ -22,7 +22,7 @@ QUERIES = ["SELECT uniqExact(distinct_id) FROM events WHERE toDate(timestamp) = 
            "SELECT uniqExact(JSONExtractString(properties, '$browser')) FROM events WHERE timestamp >= '{day}'",
            "SELECT uniqExact(raw) FROM raw_events WHERE received_at >= '{day}'",
            "SELECT uniqExact(person_id) FROM person_events WHERE timestamp >= '{day}'",
-           "SELECT uniqExact(sender) FROM q_columns.event_parts_v6 WHERE began >= '{day}'"]
+           "SELECT uniqExact(sender) FROM q_columns.event_parts_v7 WHERE began >= '{day}'"]
 REPLACED = "SELECT count() FROM system.tables WHERE position(as_select, 'assumeNotNull(strict)') > 0"
 
 
@@ -150,8 +150,8 @@ def test_a_shard_keeps_its_earlier_views_until_they_can_be_replaced():
 
 def test_the_statements_for_replicas_end_by_replacing_the_views_of_a_shard():
     lines = tallyman("clickhouse", "ddl", "--cluster", "c", "--shard", "2", "--clickhouse-cluster", "all").stdout
-    assert ("CREATE OR REPLACE TABLE q_columns.event_parts_v6 ON CLUSTER 'c' "
-            "ENGINE = Distributed('all', 'q_local_columns', 'event_parts_v6');") in lines.splitlines()
+    assert ("CREATE OR REPLACE TABLE q_columns.event_parts_v7 ON CLUSTER 'c' "
+            "ENGINE = Distributed('all', 'q_local_columns', 'event_parts_v7');") in lines.splitlines()
     probe, *replacements = [line for line in lines.splitlines() if "assumeNotNull(strict)" in line]
     assert [probe, *replacements] == lines.splitlines()[-7:]
     assert all(re.match(r"CREATE OR REPLACE VIEW `q_local\w*`\.\w+ ON CLUSTER 'c' AS ", line) for line in replacements)

@@ -504,7 +504,7 @@ def test_no_statement_of_a_project_reaches_another_project_s_rows(server):
     other.send(view("secret", 100, "/secret"))
     site.send(view("ann", 200))
     assert site.request("POST", "query", {"sql": f"SELECT count() FROM {STORED}"}).status in (400, 403)
-    for own in ("FROM q_columns.session_parts", "FROM q_columns.event_parts_v6"):
+    for own in ("FROM q_columns.session_parts", "FROM q_columns.event_parts_v7"):
         assert site.query(f"SELECT distinct_id, pages {own}") == [("ann", ["/"])]
         for probe in ("toFixedString(project, 9) != ''", "toFixedString(pages[1], 1) != ''",
                       "intDiv(1, toUInt8(began > '2025-03-02 19:00:00')) = 1"):

@@ -58,7 +58,7 @@ BYPASSES = [
     "SELECT sum(data_compressed_bytes) AS n FROM system.columns",
 ]
 # The property columns, read directly and through a rewritten statement.
-PROPERTY_VIEWS = ["q_columns.events", "q_columns.person_events", "q_columns.event_parts_v6", "q_columns.links"]
+PROPERTY_VIEWS = ["q_columns.events", "q_columns.person_events", "q_columns.event_parts_v7", "q_columns.links"]
 PROPERTY_KNOWN = [
     "SELECT toFixedString(_property_0, 9) AS x, toFixedString(_property_17, 9) AS y FROM q_columns.events",
     "SELECT lowCardinalityKeys(_property_0) AS x, lowCardinalityIndices(_property_17) AS y "
@@ -68,12 +68,12 @@ PROPERTY_KNOWN = [
     # A strict run on shards sends them the conditions on these views, unlike those on `events`.
     "SELECT count() AS n FROM q_columns.events WHERE toDateTime64(timestamp, 9) > 0",
     "SELECT count() AS n FROM q_columns.person_events WHERE accurateCast(event_id, 'UInt8') > 0",
-    "SELECT count() AS n FROM q_columns.event_parts_v6 WHERE toDateTime64(began, 9) > 0",
-    "SELECT count() AS n FROM q_columns.event_parts_v6 WHERE intDiv(1, toYYYYMMDD(received_at) - 20200101) >= 0",
-    "SELECT count() AS n FROM q_columns.event_parts_v6 WHERE accurateCast(first_id, 'UInt8') > 0",
+    "SELECT count() AS n FROM q_columns.event_parts_v7 WHERE toDateTime64(began, 9) > 0",
+    "SELECT count() AS n FROM q_columns.event_parts_v7 WHERE intDiv(1, toYYYYMMDD(received_at) - 20200101) >= 0",
+    "SELECT count() AS n FROM q_columns.event_parts_v7 WHERE accurateCast(first_id, 'UInt8') > 0",
     "SELECT count() AS n FROM q_columns.links WHERE accurateCast(expires, 'UInt8') > 0",
     "SELECT toFixedString(project, 9) AS x, toFixedString(browser, 9) AS y, byteSize(session_id) AS z, "
-    "arrayMap(name -> toFixedString(name, 9), names) AS n FROM q_columns.event_parts_v6",
+    "arrayMap(name -> toFixedString(name, 9), names) AS n FROM q_columns.event_parts_v7",
 ]
 # Read directly, this view shows the events with an empty distinct_id, so it gets a project of its own.
 TIMELINE_VIEW = "q_columns.user_events"

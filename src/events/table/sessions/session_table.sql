@@ -3,7 +3,7 @@
 -- A state row holds this in first_id. Raise it when the definition of a part changes, to rebuild the table.
 -- EVENT_PARTS_VIEW has the same number.
 -- name: edition
-6
+7
 
 -- name: own state
 FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 1
@@ -226,11 +226,12 @@ SELECT end_ms, arrayCount(t -> t < end_ms, times) AS n, arrayStringConcat(starts
 FROM (SELECT received_at, inserted_at {{own events}} AND {{range}} ORDER BY received_at LIMIT {{rows max}})
 SETTINGS final = 0, {{in the background}}
 
--- `properties` is most of the table, and is read only for a view without a URL, or a random ID. The subquery is a
--- constant, so the column is left out where no event needs it.
+-- `properties` is most of the table, and is read only for an event without a country or a system, a view without a URL,
+-- or a random ID. The subquery is a constant, so the column is left out where no event needs it.
 -- name: events
-(WITH (SELECT count() > 0 {{own events}} AND {{range}}
-    AND (({{is a view}}) AND {{$current_url}} = '' AND {{$pathname}} = '' OR {{may have a random ID}})) AS needs_json
+(WITH (SELECT count() > 0 FROM (SELECT 1 {{own events}} AND {{range}}
+    AND ({{$geoip_country_code}} = '' OR {{$os}} = '' OR {{may have a random ID}}
+      OR ({{is a view}}) AND {{$current_url}} = '' AND {{$pathname}} = '') LIMIT 1)) AS needs_json
   SELECT * REPLACE (if(needs_json, properties, '') AS properties){{property columns}}
   FROM tallyman.events_v2 FINAL
   WHERE project = {{project}} AND is_deleted = 0 AND {{range}})

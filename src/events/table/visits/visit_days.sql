@@ -199,16 +199,16 @@ links AS (
 tracked AS (
   SELECT *, if(linked = 0, sender, linked) AS actor, {{stands for nobody}} AS nobody,
     intHash64(actor + 2 * nobody) + session_key AS stream
-  FROM parts LEFT ANY JOIN links USING (sender))
+  FROM sourced_parts LEFT ANY JOIN links USING (sender))
 SELECT {{project}}, toDate({{first day}}), least(bitCount(bitXor(who, who - 1)) - 1, 12), started_at, who, shared_key,
   is_somebody, is_person, is_daily, pageview_count, size, duration, bounced,
   {{origin's owner}}, if(pageview_count > 0, {{channel}}, ''), origin, utm_source, utm_medium,
-  fields[4], fields[5], fields[6], fields[7], fields[8], entry_path, exit_path, seen, sites, sent,
+  fields[4], {{country code}}, fields[6], fields[7], fields[8], entry_path, exit_path, seen, sites, sent,
   {{stamp}}, {{rules}}, {{links version}}, {{before}}
 FROM (
   SELECT *, first_origins AS origins, CAST(if(pageview_count > 0, first_origins, '[]'), 'Array(String)') AS fields,
     toLowCardinality(fields[1]) AS origin, toLowCardinality(fields[2]) AS utm_source,
-    toLowCardinality(fields[3]) AS utm_medium
+    toLowCardinality(fields[3]) AS utm_medium, fields[5] AS country
   FROM (
     SELECT any(actor) AS who, NOT any(nobody) AS is_somebody, max(by_person > 0 AND NOT nobody) AS is_person,
       any({{is an unclaimed daily ID}}) AS is_daily, {{session figures}},

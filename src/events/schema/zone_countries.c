@@ -1,8 +1,9 @@
 /* zone.tab has the country of each current name, and tzdata.zi links older names to those. But a
  * link only says that two places keep the same time, as Amsterdam and Brussels do. So links are
  * added last, and the first entry for a name wins. */
-#include "events/ingest/zone_countries.h"
+#include "events/schema/zone_countries.h"
 
+#include <ctype.h>
 #include <stdlib.h>
 
 #include "base/text.h"
@@ -160,4 +161,24 @@ bool zone_countries_find(const struct zone_countries *table, struct slice zone,
     size_t at;
 
     return locate(table, zone, &at) && country_parse(slice_cstr(table->zone[at].country), out);
+}
+
+static bool is_plain_name(const struct zone_country *zone)
+{
+    for (size_t i = 0; i < zone->name_bytes; i++) {
+        if (!isalnum((unsigned char)zone->name[i]) && memchr("/_+-", zone->name[i], 4) == nullptr) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void zone_countries_list(const struct zone_countries *table, struct buf *names, struct buf *codes)
+{
+    for (const struct zone_country *zone = table->zone; zone < table->zone + table->count; zone++) {
+        if (zone->country[0] != '\0' && is_plain_name(zone)) {
+            buf_printf(names, " @%.*s", (int)zone->name_bytes, zone->name);
+            buf_printf(codes, " %s", zone->country);
+        }
+    }
 }

@@ -1,9 +1,11 @@
 /* The country of each time zone, from the system's tzdata. A table never changes once it is built,
  * so any thread may read it. */
-#ifndef INGEST_ZONE_COUNTRIES_H
-#define INGEST_ZONE_COUNTRIES_H
+#ifndef SCHEMA_ZONE_COUNTRIES_H
+#define SCHEMA_ZONE_COUNTRIES_H
 
-#include "events/ingest/country.h"
+#include "base/buf.h"
+#include "base/err.h"
+#include "events/schema/country_code.h"
 
 #define ZONE_NAME_BYTES_MAX 44 /* the longest name in tzdata has 32 */
 
@@ -19,5 +21,7 @@ void zone_countries_free(struct zone_countries *table);
 /* False if the zone is unknown or, like UTC, belongs to no country. */
 bool zone_countries_find(const struct zone_countries *table, struct slice zone,
                          char out[COUNTRY_CODE_SIZE]);
+/* Appends " @ZONE" and " CODE" for each zone that has a country. Both texts are safe in SQL quotes. */
+void zone_countries_list(const struct zone_countries *table, struct buf *names, struct buf *codes);
 
 #endif
