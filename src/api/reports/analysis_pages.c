@@ -9,7 +9,8 @@
 
 SQL_FILE(analysis_pages_sql, "src/api/reports/analysis_pages.sql");
 
-#define MARK "\x01"
+#define MARK  "\x01"
+#define QUERY "(?:[?][^ #]+)?"
 
 /* Browsers send some characters percent-encoded, and other clients do not. */
 static void put_literal(struct buf *regex, struct slice segment, bool encoded)
@@ -17,7 +18,11 @@ static void put_literal(struct buf *regex, struct slice segment, bool encoded)
     for (size_t i = 0; i < segment.len; i++) {
         unsigned char c = (unsigned char)segment.ptr[i];
 
-        if (encoded && (c >= 0x80 || strchr(" \"<>`", c) != NULL)) {
+        if (c == '#') { /* a page has its query before its route, and no empty route */
+            buf_put_cstr(regex, QUERY "(?:#|$)");
+        } else if (c == '!' && i > 0 && segment.ptr[i - 1] == '#') {
+            buf_put_cstr(regex, "(?:!|$)");
+        } else if (encoded && (c >= 0x80 || strchr(" \"<>`", c) != NULL)) {
             buf_printf(regex, "(?i:%%%02X)", c);
         } else {
             buf_printf(regex, "%s%c", strchr("\\.+?*^$|()[]{}", c) != NULL ? "\\" : "", c);
@@ -25,12 +30,12 @@ static void put_literal(struct buf *regex, struct slice segment, bool encoded)
     }
 }
 
-/* An extra slash or a fragment does not make another page. `pattern` ends in a NUL. */
+/* An extra slash, a query or a fragment does not make another page. `pattern` ends in a NUL. */
 static void put_regex(struct buf *regex, const char *pattern)
 {
     buf_put_cstr(regex, "(?s)^");
     if (strcmp(pattern, "/") == 0 || strcmp(pattern, "/*") == 0) { /* these must not match "" */
-        buf_put_cstr(regex, pattern[1] == '*' ? "/.*" : "/$");
+        buf_put_cstr(regex, pattern[1] == '*' ? "/.*" : "/" QUERY "$");
         return;
     }
     while (pattern[0] == '/' && pattern[1] != '\0') {
@@ -39,7 +44,7 @@ static void put_regex(struct buf *regex, const char *pattern)
         if (pattern[1] == '*') {
             buf_put_cstr(regex, "(?:/.*)?");
         } else if (pattern[1] == ':') {
-            buf_put_cstr(regex, "/+[^/#]+");
+            buf_put_cstr(regex, "/+[^/#?][^/#]*");
         } else {
             buf_put_cstr(regex, "/*(?:");
             put_literal(regex, segment, false);
@@ -49,7 +54,7 @@ static void put_regex(struct buf *regex, const char *pattern)
         }
         pattern += segment.len;
     }
-    buf_put_cstr(regex, "/*(?:#.*)?$");
+    buf_put_cstr(regex, "/*" QUERY "(?:#.*)?$");
 }
 
 static void put_replacement(struct buf *sql, struct slice pattern)
