@@ -316,9 +316,11 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
     /* Another time zone shifts the days by less than one, and its today by up to one more. */
     int64_t margin = call_input(call, "to")->given ? 1 : 2;
     margin *= !slice_eq(zone_of(call), SLICE("UTC"));
+    /* ClickHouse's clock says which day is today, and can differ from this one. */
+    int64_t skew = !call_input(call, "to")->given;
     a->report = (struct query_report){
-        .since_s = (last + 1 - periods * (days + margin)) * DAY_S,
-        .until_s = (last + 1 + margin + !call_input(call, "to")->given) * DAY_S,
+        .since_s = (last + 1 - periods * (days + margin) - skew) * DAY_S,
+        .until_s = (last + 1 + margin + skew) * DAY_S,
         .cost = 1,
         .exact = call_input(call, "exact")->number != 0};
     (void)snprintf(a->report.zone, sizeof a->report.zone, "%s", zone_of(call).ptr);

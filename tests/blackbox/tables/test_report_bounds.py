@@ -9,6 +9,7 @@ from mutation_client import TABLE
 from session_checks import STORED
 from session_site import Site, view
 from waiting import wait_for
+from wrong_clock import restart_with_clock
 
 pytestmark = pytest.mark.costly
 slow = pytest.mark.slow
@@ -58,6 +59,19 @@ def test_an_event_counts_however_long_before_its_time_it_arrived(engine):
         assert found(site) == ["moved", "stored", "unstored", "usual"]
         everything = json.loads(server.cli("catalog", site.name, "--days", "36500", "--json", check=0).stdout)
         assert len(everything["events"]) == 5
+
+
+def test_a_period_is_whole_if_clickhouse_s_day_has_not_ended():
+    with serving("external", "--query-table", "on", env=EAGER) as server:
+        site = Site(server)
+        server.allow_queries()
+        insert(site, "first day", 6, 6)
+        insert(site, "first day after midnight", 5, 5)
+        site.send(view("ann", 0))
+        restart_with_clock(server, 86400).settle()
+        for breakdown in "plan", "$browser":
+            points = week(site, breakdown=breakdown)["points"]
+            assert sum(point["events"] for point in points if point["start"] == points[0]["start"]) == 1
 
 
 def test_a_report_s_statement_can_be_run_for_an_earlier_period():
