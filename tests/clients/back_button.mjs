@@ -20,7 +20,6 @@ standalone('back button: a restored page is a view, unless the site records its 
   ]
   for (const [name, options, script, expected] of sites) {
     const snippet = (name === 'script' ? siteTag : guideSnippet)(server.url, await server.project(name), options)
-    await server.cli('project', 'set', name, '--enrich')
     app.get(`/${name}/:page`, (_, res) => res.send(`<!doctype html><title>Shop</title>${snippet}<script>${script}
       addEventListener('pageshow', (event) => event.persisted && posthog.capture('restored'))</script><a href="item">Item</a>`))
     const stored = (event, count) => until(`${name} has ${count} of ${event}`, async () => {
@@ -39,8 +38,9 @@ standalone('back button: a restored page is a view, unless the site records its 
     await page.evaluate('void setTimeout(() => history.back())') // goBack() would wait for a load event
     await stored('restored', 1)
     const views = await stored('$pageview', expected.length)
-    assert.deepEqual(views.map((view) => [view.$pathname, view.$geoip_country_code]),
-      expected.map((path) => [`/${name}/${path}`, 'IN']))
+    assert.deepEqual(views.map((view) => view.$pathname),
+      expected.map((path) => `/${name}/${path}`))
+    assert.deepEqual(await server.query('SELECT DISTINCT country FROM sessions', name), [{ country: 'IN' }])
     assert.deepEqual(Object.keys(views.at(-1)).filter((key) => key.startsWith('$prev_pageview_')), [], 'each view is measured once')
     if (name === 'script') {
       // One on arrival would add the time on the other page to the first view.

@@ -2,7 +2,7 @@
  * are safe to put into JSON. */
 #include "base/ensure.h"
 #include "base/text.h"
-#include "events/ingest/zone_countries.h"
+#include "events/schema/zone_countries.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

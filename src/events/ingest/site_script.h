@@ -5,7 +5,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 
-/* Appends the script as it is served: without comments, indentation and empty lines. */
+/* Appends the script as it is served: without comments and white space, and with shorter names. */
 int site_script_put(struct buf *out, struct err *e) MUST_CHECK;
 
 #endif
