@@ -330,11 +330,11 @@ test('the list of projects loads the visitors of visible rows, one at a time', a
   assert.deepEqual([cancelled, ...requests].map(projectOf), ['site', 'site']);
 });
 
-test('a new project can start with countries, and says where its snippet goes', async () => {
+test('a new project can start with enrichment, and says where its snippet goes', async () => {
   await open('projects');
   await click('New project');
   await dialog.getByLabel('ID', { exact: true }).fill('atlas');
-  await dialog.getByLabel('Countries').check();
+  await dialog.getByLabel('Enrichment').check();
   await audit('new-project');
   await click('Create project');
   await see('Paste this into the <head> of every page.');

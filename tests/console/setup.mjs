@@ -1,10 +1,10 @@
-// What a new project meets first: the snippets, the switch for countries, an example query and the list of persons.
+// What a new project meets first: the snippets, its countries, an example query and the list of persons.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
 import { HANG_MS } from '../../tests/clients/server.mjs';
 import { choose, shows } from './analytics.mjs';
-import { audit, browser, click, open, page, post, rows, see, server } from './fixture.mjs';
+import { audit, click, open, page, post, rows, see, server } from './fixture.mjs';
 
 export function setupTests() {
   let token;
@@ -32,43 +32,26 @@ export function setupTests() {
     }
   });
 
-  test('setup: an analyst and a viewer get no switch for countries', async () => {
-    await send(visit('before', 'Asia/Tokyo', '/', '/pricing', '/', '/docs'));
-    const key = async (name, scopes) =>
-      JSON.parse(await server.cli('key', 'create', 'atlas', '--name', name, '--scopes', scopes, '--json')).token;
-    const other = await browser.newPage();
-    other.setDefaultTimeout(HANG_MS);
-    await other.goto(`${server.url}/console/#/shared/${await key('viewer', 'reports:read')}`);
-    await see('None in this period', other);
-    assert.equal(await other.getByText(/Enrichment|Turn on/).count(), 0);
-    await other.goto(server.url);
-    await other.getByLabel('service key').fill(await key('analyst', 'query:read'));
-    await click('Sign in', other);
-    await see('A project manager can turn it on', other);
-    assert.equal(await other.getByRole('button', { name: 'Turn on' }).count(), 0);
-    await other.close();
-  });
-
-  test('setup: one click on the empty card gives new events a country', async () => {
+  test('setup: a new project has countries, and an empty card says where they come from', async () => {
+    await send(visit('before', 'UTC', '/', '/pricing', '/', '/docs'));
     await open('projects/atlas/traffic');
-    await see(/or PostHog’s SDKs an approximate country\. It also fills profiles/);
+    await see('A view has a country if it has a time zone');
     await audit('no-countries');
-    await click('Turn on countries');
-    await see('from the visitor’s time zone');
     await send([...visit('a', 'Asia/Calcutta', '/', '/pricing'), ...visit('b', 'Europe/Amsterdam', '/'),
       ...visit('c', 'Asia/Kolkata', '/docs'), ...visit('d', 'Europe/Amsterdam', '/docs'), ...visit('e', 'UTC', '/docs')]);
     await click('Refresh');
     await shows(page.locator('[data-control^="Country "]'), ['India', 'Netherlands']);
+    await see('from the visitor’s time zone');
   });
 
-  test('setup: enrichment is turned off and on', async () => {
+  test('setup: enrichment is turned on and off', async () => {
     await open('projects/atlas/setup');
+    await click('Turn on enrichment');
+    await see('Enrichment is on');
+    assert.equal(await isEnriched(), true);
     await click('Turn off enrichment');
     await see('Enrichment is off');
     assert.equal(await isEnriched(), false);
-    await click('Turn on countries');
-    await see('Enrichment is on');
-    assert.equal(await isEnriched(), true);
   });
 
   test('setup: the example of next pages stays within a session', async () => {

@@ -45,7 +45,7 @@ const OTHER_LABELS = new Map(
   Object.entries({
     $el_text: 'Clicked text',
     $elements_chain: 'Clicked element',
-    $external_click_url: 'Outbound link',
+    $external_click_url: 'Link to another host',
     $prev_pageview_pathname: 'Page that was left',
     $prev_pageview_duration: 'Seconds on the page',
     $prev_pageview_max_scroll_percentage: 'Scroll depth (0 to 1)',
@@ -57,6 +57,7 @@ for (const [name, { label }] of VITALS) OTHER_LABELS.set(name, label);
 const DERIVED = [
   { name: '$error', label: 'Error', source: '$exception_list' },
   { name: '$download', label: 'Downloaded file', source: '$elements_chain' },
+  { name: '$outbound_link', label: 'Outbound link', source: '$external_click_url' },
 ];
 /** @param {typeof DERIVED} properties @returns {[string, string][]} */
 const labelsOf = (properties) => properties.map(({ name, label }) => [name, label]);

@@ -48,10 +48,19 @@ const ELEMENTS = new Map([
 export const isView = ({ name, type }) =>
   ['$pageview', '$screen'].includes(name) || ['page', 'screen'].includes(type);
 
-/** The path with its hash route, or the name of a screen. @param {Json} row */
+/** The parameters that name a page by default, as in derived.sql. @param {string} url @param {string} path */
+function queryOf(url, path) {
+  if (!/^\/$|\.php$/.test(path)) return '';
+  const pairs = /^[^?#]*\?([^#]*)/.exec(url)?.[1].split('&') ?? [];
+  const naming = pairs.filter((pair) => /^(p|page_id|cat)=\d+$/.test(pair)).join('&');
+  return naming && `?${naming}`;
+}
+
+/** The path with its query and hash route, or the name of a screen. @param {Json} row */
 export function eventPage({ url, path }) {
   const ofUrl = url && (url.replace(/^\w*:?\/\/[^/?#]*|[?#].*/gs, '') || '/');
-  return decodedPath((path || ofUrl) + (/#!?\/[^?]*/.exec(url)?.[0] ?? ''));
+  const route = /#!?\/[^?]+/.exec(url)?.[0] ?? '';
+  return decodedPath((path || ofUrl) + queryOf(url, path || ofUrl) + route);
 }
 
 /** Empty unless the event is an autocaptured interaction. @param {Json} row */

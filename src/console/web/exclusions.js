@@ -1,4 +1,4 @@
-// The hosts, paths and persons that a project leaves out of its reports.
+// The hosts, paths, countries and persons that a project leaves out of its reports.
 import { api, projectPath } from './api.js';
 import { badge, button, card, toastError } from './components.js';
 import { div } from './dom.js';
@@ -10,6 +10,7 @@ import { live, refreshAll } from './live.js';
 const LABELS = new Map([
   ['hosts', 'Host'],
   ['paths', 'Path'],
+  ['countries', 'Country'],
 ]);
 const REFRESH_MS = 60000;
 

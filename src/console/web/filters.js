@@ -52,7 +52,7 @@ const PATHS = [
   '$current_url',
   '$prev_pageview_pathname',
 ];
-const COUNTRIES = ['country', '$geoip_country_code'];
+const COUNTRIES = ['country', 'countries', '$geoip_country_code'];
 const CHANNELS = new Map(
   Object.entries({
     direct: 'Direct',

@@ -29,7 +29,7 @@ function createProject() {
     ),
     field('Display name (optional)', h('input', { name: 'name' })),
     checkbox(
-      'Countries: add an approximate country to visits, and fill profiles with it and other details of the visit',
+      'Enrichment: fill profiles with the country, browser and other details of their visits',
       'enrich',
     ),
   );

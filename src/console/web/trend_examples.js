@@ -55,7 +55,7 @@ const EXAMPLES = [
     label: 'Outbound links',
     events: ['$autocapture'],
     reads: '$external_click_url',
-    params: { breakdown: '$external_click_url', 'filter:starts_with.$external_click_url': 'http' },
+    params: { breakdown: '$outbound_link', 'filter:starts_with.$outbound_link': 'http' },
   },
   {
     label: 'Downloads',
