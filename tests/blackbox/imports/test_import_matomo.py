@@ -17,7 +17,12 @@ VISITS = 1000
 DAY, MIDNIGHT = "2024-01-31", 1706659200
 SECRET = "s3cr3t"
 # As Matomo's script sends them, which decodes the address.
-PAGES = ["/", "/", "/pricing", "/docs/install", "/über-uns", "/a b", f"/reset?token={SECRET}", f"/?p=12&key={SECRET}"]
+PAGES = ["/", "/", "/pricing", "/docs/install", "/über-uns", "/a b", f"/reset?token={SECRET}", f"/?p=12&key={SECRET}",
+         "/index.php?cat=3&p=7", f"/?p={SECRET}", "/pricing?p=2"]
+NAMED = {"/?p=12", "/index.php?cat=3&p=7"}
+# A link's tags, and the source that the site script would send.
+TAGS = {"mtm_campaign=spring&mtm_source=news&mtm_medium=email": "news", "ref=producthunt": "producthunt",
+        f"ref={SECRET}": None}
 REFERRERS = ["", "", f"https://www.google.com/search?q={SECRET}", "https://news.example/a", "https://t.co/x"]
 AGENTS = {
     "Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/120.0.0.0 Safari/537.36":
@@ -48,7 +53,7 @@ def planned_visits():
                 action, url = {"action_name": "Title"}, "https://shop.example" + rng.choice(PAGES)
             else:
                 action = rng.choice(ACTIONS)
-            campaign = ("&" if "?" in url else "?") + "mtm_campaign=spring" if step == 0 and n % 9 == 0 else ""
+            campaign = ("&" if "?" in url else "?") + list(TAGS)[n % 9] if step == 0 and n % 9 < len(TAGS) else ""
             requests.append({**visit, **action, "url": url + campaign, "cdt": time, "urlref": referrer})
             time, referrer = time + rng.choice([2, 5, 40]), url
     return requests + [{**requests[0], "idsite": 2, "url": "https://other.example/other-site"}]
@@ -93,6 +98,8 @@ def test_the_reports_agree_with_matomos_own(make_server, workdir):
         VISITS, summary["nb_uniq_visitors"], actions["nb_pageviews"], summary["bounce_count"])
     views = by_label(report["pages"], "count", lambda row: row["value"].partition("?")[0])
     assert views == by_label(pages, "nb_hits", lambda row: urllib.parse.quote(urllib.parse.urlsplit(row["url"]).path))
+    assert {page for page in visitors("pages") if "?" in page} == NAMED
+    assert visitors("sources").keys() == set(TAGS.values()) - {None} and visitors("mediums").keys() == {"email"}
     assert visitors("countries") == by_label(countries, "nb_uniq_visitors", lambda row: row["code"].upper())
     assert visitors("devices") == +by_label([row for row in devices if row["nb_visits"]], "nb_uniq_visitors",
                                             lambda row: DEVICES[row["segment"].partition("==")[2]])

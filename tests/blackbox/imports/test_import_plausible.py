@@ -64,7 +64,9 @@ def test_the_query_moves_visits_and_repeats_their_ids():
         site.settle()
         report = site.call("get-traffic", "traffic", 200, {"from": "2024-01-31", "to": "2024-01-31"})
         [stored] = [json.loads(row["properties"]) for row in site.view("events") if row["event"] == "Signup"]
-        assert run(server, site, "-", input=export(visit(6, PC, (0, "/"))))[0] == (1, 8, 0)
+        later = export(visit(6, PC, (0, "/"), referrer_source="s3cr3t@example.org"))
+        assert "s3cr3t" not in later
+        assert run(server, site, "-", input=later)[0] == (1, 8, 0)
 
     def listed(name):
         return {row["value"]: row["count"] for row in report[name] if row["value"]}
