@@ -38,8 +38,9 @@ standalone('bots: the pattern finds 90% of the crawlers that claim to be Chrome,
 
   const agents = [...bots, ...people]
   const post = async (path, body) => assert.equal((await fetch(server.url + path, { method: 'POST', body: JSON.stringify(body) })).status, 200)
-  for (let start = 0; start < agents.length; start += 1000) {
-    const some = agents.slice(start, start + 1000).map((agent, at) => [agent, `n${start + at}`])
+  const REQUEST_AGENTS = 32 // capture judges no more in one request
+  for (let start = 0; start < agents.length; start += REQUEST_AGENTS) {
+    const some = agents.slice(start, start + REQUEST_AGENTS).map((agent, at) => [agent, `n${start + at}`])
     await post('/e/', { api_key: token, batch: some.map(([agent, id]) =>
       ({ event: 'script', distinct_id: id, properties: { $lib: 'tallyman.js', $raw_user_agent: agent, $process_person_profile: false } })) })
     await post('/v1/batch', { writeKey: token, batch: some.map(([userAgent, id]) => ({ type: 'page', anonymousId: id, context: { userAgent } })) })

@@ -2,7 +2,6 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';
-import { HANG_MS } from '../../tests/clients/server.mjs';
 import { choose, shows } from './analytics.mjs';
 import { audit, click, open, page, post, rows, see, server } from './fixture.mjs';
 

@@ -12,7 +12,11 @@
 #include "events/ingest/posthog_fields.h"
 #include "events/schema/bot_pattern.h"
 
-constexpr size_t AGENT_BYTES_MAX = 1024; /* the rest is not judged */
+/* These bound the time for which a request can hold the event loop, at about 0.2 ms for a match.
+ * A browser's request has one user agent. What lies beyond them is not judged. */
+constexpr size_t AGENT_BYTES_MAX = 512;
+constexpr unsigned REQUEST_MATCHES_MAX = 32;
+
 constexpr size_t VERDICT_COUNT = 4096;
 
 static regex_t pattern;
@@ -44,7 +48,7 @@ static bool matches(struct slice escaped)
 }
 
 /* The hash is cryptographic, so that no sender can have a browser's entry filled by a bot. */
-static bool is_bot(struct slice value)
+static bool is_bot(struct slice value, unsigned *matches_left)
 {
     uint8_t digest[SHA256_LEN];
     struct slice escaped;
@@ -59,6 +63,10 @@ static bool is_bot(struct slice value)
     uint64_t known = atomic_load_explicit(entry, memory_order_relaxed);
 
     if (known >> 1 != hash >> 1) {
+        if (*matches_left == 0) {
+            return false;
+        }
+        --*matches_left;
         known = (hash & ~UINT64_C(1)) | matches(escaped);
         atomic_store_explicit(entry, known, memory_order_relaxed);
     }
@@ -67,7 +75,7 @@ static bool is_bot(struct slice value)
 
 /* A search finds the usual spelling without reading the other members. It can also find a nested
  * member, so is_from_bot reads the event before it says yes. */
-static bool may_be_from_bot(struct slice text)
+static bool may_be_from_bot(struct slice text, unsigned *matches_left)
 {
     const struct slice name = SLICE("\"$raw_user_agent\"");
     const char *at = memmem(text.ptr, text.len, name.ptr, name.len);
@@ -80,22 +88,23 @@ static bool may_be_from_bot(struct slice text)
         slice_starts(rest, SLICE(":\"")) ? memchr(rest.ptr + 2, '"', rest.len - 2) : nullptr;
 
     return end == nullptr || end[-1] == '\\' ||
-           is_bot(slice_of(rest.ptr + 1, (size_t)(end - rest.ptr)));
+           is_bot(slice_of(rest.ptr + 1, (size_t)(end - rest.ptr)), matches_left);
 }
 
 /* posthog-js sends $browser_type if the site has chosen to keep the events of bots. */
-static bool is_from_bot(const struct queue_event *q)
+static bool is_from_bot(const struct queue_event *q, unsigned *matches_left)
 {
     enum { AGENT, BROWSER_TYPE, COUNT };
     const struct slice names[COUNT] = {SLICE("$raw_user_agent"), SLICE("$browser_type")};
     struct slice properties, values[COUNT] = {};
 
-    if (!may_be_from_bot(q->text) || !json_member(q->text, SLICE("properties"), &properties) ||
+    if (!may_be_from_bot(q->text, matches_left) ||
+        !json_member(q->text, SLICE("properties"), &properties) ||
         json_type_of(properties) != JSON_OBJECT) {
         return false;
     }
     posthog_find_members(properties, names, COUNT, values);
-    return values[BROWSER_TYPE].len == 0 && is_bot(values[AGENT]);
+    return values[BROWSER_TYPE].len == 0 && is_bot(values[AGENT], matches_left);
 }
 
 /* False if out of memory. An event with a context of its own stays as it is. */
@@ -122,6 +131,7 @@ static bool mark(struct capture_batch *b, struct queue_event *q)
 
 int bots_screen(struct capture_batch *b, struct err *e)
 {
+    unsigned matches_left = REQUEST_MATCHES_MAX;
     size_t kept = 0;
 
     if (b->import || b->dialect != CAPTURE_POSTHOG) {
@@ -132,7 +142,7 @@ int bots_screen(struct capture_batch *b, struct err *e)
         bool of_script = slice_eq(ev->ev.library, SLICE("tallyman.js"));
         bool from_bot = ev->outcome == CAPTURE_STORED &&
                         (of_script || slice_eq(ev->ev.library, SLICE("web"))) &&
-                        is_from_bot(&ev->ev);
+                        is_from_bot(&ev->ev, &matches_left);
 
         if (from_bot && !of_script && !mark(b, &ev->ev)) {
             return err_set(e, ERR_OVERLOADED, "the server is busy; nothing was stored");

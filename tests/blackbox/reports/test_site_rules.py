@@ -23,8 +23,9 @@ PAGES = {
     "/forum/viewtopic.php?f=2&p=7&sid=secret": "/forum/viewtopic.php?p=7", "/?cat=3&p=13": "/?cat=3&p=13",
     "/?utm_source=x&p=12&preview_nonce=secret#comments": "/?p=12", "/?p=14#/orders?key=secret": "/?p=14#/orders",
     "?p=15": "/?p=15", "/?p=12#/": "/?p=12", "/#/": "/", "/#!/": "/", "/app/#/?tab=1": "/app/", "/#/a": "/#/a",
-    "/blog/?p=2": "/blog/", "/list.phpx?p=2": "/list.phpx", "/a.php/b?p=2": "/a.php/b", "/?p=": "/", "/?p=12secret": "/",
-    "/?p=12-secret": "/", "/?p=1.5": "/", "/?p=-1": "/", "/?otp=482913": "/", "/?xp=1&P=2": "/", "/?s=a%26p=1": "/",
+    "/blog/?p=2": "/blog/", "/list.phpx?p=2": "/list.phpx", "/a.php/b?p=2": "/a.php/b", "/?p=": "/",
+    "/?p=12secret": "/", "/?p=12-secret": "/", "/?p=1.5": "/", "/?p=-1": "/", "/?otp=482913": "/",
+    "/?xp=1&P=2": "/", "/?s=a%26p=1": "/",
     "/?next=/?p=12": "/", "/#/a?p=12": "/#/a", "/#p=12": "/", "/a.php;sid=secret?p=16": "/a.php?p=16"}
 
 # A referrer, and the channel and the row of Referrers that its visit gets.
@@ -71,6 +72,10 @@ def counts(report, name):
     return {row["value"]: row["count"] for row in report[name]}
 
 
+def rows_of(site, sql):
+    return [tuple(row.values()) for row in site.call("query-events", "query", 200, {"sql": sql})["data"]]
+
+
 def checked(site, **request):
     """The traffic report, which must be the same from the table of visits."""
     return site.check(**request) if site.server.has_visits else site.traffic(**request)
@@ -99,11 +104,13 @@ def test_rules_for_a_path_cover_its_pages(server):
     site = server.sites.pop()
     site.send(*map(at, ["/", "/?p=1", "/?p=2", "/a.php?cat=3", "/?p=4#/cart", "/app/#/", "/app/#/users"]))
     cases = [("/", 3), ("/?", 1), ("/?p=1", 1), (["/?p=1", "/a.php"], 2), ({"is_not": "/"}, 4), ("/#/cart", 1),
-             ({"contains": "cat"}, 0), ({"not_contains": "="}, 3), ({"not_contains": "_id"}, 7), ({"contains": "p="}, 3),
+             ({"contains": "cat"}, 0), ({"not_contains": "="}, 3), ({"not_contains": "_id"}, 7),
+             ({"contains": "p="}, 3),
              ({"starts_with": "/#/"}, 4), ({"starts_with": "/?"}, 3), ("/app/#/", 1), ({"starts_with": "/app/#/"}, 2)]
     assert [(test, site.traffic(filters={"page": test}, lists=[])["current"]["views"]) for test, _ in cases] == cases
     assert checked(site, filters={"entry_page": "/"})["current"]["views"] == 3
-    funnel = site.call("get-funnel", "funnel", 200, PERIOD | {"steps": ["$pageview"] * 2, "step_filters": [{"$page": "/"}, {}]})
+    steps = {"steps": ["$pageview"] * 2, "step_filters": [{"$page": "/"}, {}]}
+    funnel = site.call("get-funnel", "funnel", 200, PERIOD | steps)
     assert funnel["steps"][0]["persons"] == 3
     for paths, left in [(["/", "a.php"], {"/?p=4#/cart", "/app/", "/app/#/users"}),
                         ({"is": "/?p=1", "contains": "cat", "starts_with": "/app/#/"},
@@ -124,7 +131,8 @@ def test_viewers_see_id_for_a_secret_in_a_query(server):
     site.send(*(view(page, "04-01T12:00", page, **SCRIPT) for page in shown))
     viewer = site.key("reports:read")
     assert set(counts(site.traffic(), "pages")) == set(shown)
-    assert set(counts(site.traffic(viewer), "pages")) == set(totals(site, viewer, breakdown="$page")) == set(shown.values())
+    assert set(counts(site.traffic(viewer), "pages")) == set(shown.values())
+    assert set(totals(site, viewer, breakdown="$page")) == set(shown.values())
     probes = [({"contains": f"={TOKEN[:3]}"}, 0), (f"/a?id={TOKEN}", 0), ("/a?id=:id", 1), ("/a", 1)]
     assert [(test, site.traffic(viewer, filters={"page": test})["current"]["views"]) for test, _ in probes] == probes
 
@@ -162,7 +170,8 @@ def test_a_visit_keeps_the_source_of_an_excluded_entry(server):
     assert (counts(report, "entry_pages"), report["current"]["persons"]) == ({"/docs": 7}, 7)
     assert checked(site, filters={"referrer": "Google"})["current"]["sessions"] == 5
     for breakdown in "$session_campaign", "$first_campaign":
-        assert totals(site, breakdown=breakdown) == totals(site, breakdown=breakdown, filters={"plan": ""}) == kept | {"": 2}
+        for filters in {}, {"plan": ""}:
+            assert totals(site, breakdown=breakdown, filters=filters) == kept | {"": 2}
     assert totals(site, breakdown="utm_campaign") == {"earlier": 1, "": 6}
     check_against_events(site, PERIOD, {"campaign": "path"})
 
@@ -175,11 +184,11 @@ def test_countries_and_systems_are_derived_when_reading(server):
              ({"$timezone": "UTC"}, "", ""), ({"$timezone": "Mars/Olympus"}, "", ""), ({"$timezone": 60}, "", ""),
              ({"$set": tokyo | {"$os_name": "iOS"}}, "", "")]
     site.send(*(at("/", f"u{number}", **sent) for number, (sent, _, _) in enumerate(cases)), segment=[
-        {"type": "page", "anonymousId": "z", "timestamp": "2025-04-01T12:00:00Z", "context": {"timezone": "Europe/Berlin"}}])
+        {"type": "page", "anonymousId": "z", "timestamp": "2025-04-01T12:00:00Z",
+         "context": {"timezone": "Europe/Berlin"}}])
     expected = [(country, system) for _, country, system in cases] + [("DE", "")]
-    for source in "sessions", "(SELECT * FROM q.sessions)":
-        rows = site.call("query-events", "query", 200, {"sql": f"(SELECT country, os FROM {source} ORDER BY distinct_id)"})
-        assert [tuple(row.values()) for row in rows["data"]] == expected
+    sql = "SELECT country, os FROM sessions ORDER BY distinct_id"
+    assert rows_of(site, sql) == rows_of(site, f"({sql})") == expected  # the second reads the view itself
     report = checked(site)
     assert counts(report, "countries") == {"JP": 2, "IN": 1, "SE": 1, "DE": 1}
     assert counts(report, "operating_systems") == {"iOS": 1, "own": 1}
@@ -206,8 +215,7 @@ def test_every_zone_of_the_system_has_its_country(server):
     expected = {row[2]: row[0] for row in rows if not row[0].startswith("#")} | {
         "Europe/Kiev": "UA", "US/Pacific": "US", "Africa/Asmera": "ER", "Etc/GMT+5": "", "CET": "", "Europe": ""}
     site.send(*(at("/", zone, **{"$timezone": zone}) for zone in expected))
-    rows = site.call("query-events", "query", 200, {"sql": "SELECT distinct_id, country FROM sessions"})["data"]
-    assert dict(row.values() for row in rows) == expected
+    assert dict(rows_of(site, "SELECT distinct_id, country FROM sessions")) == expected
 
 
 def test_bots_are_judged_by_the_user_agent_in_a_browsers_event(server):
@@ -222,18 +230,18 @@ def test_bots_are_judged_by_the_user_agent_in_a_browsers_event(server):
             for number, agent in enumerate(agents)]
     sent.append(at("/chosen", **{"$raw_user_agent": BOTS[0], "$browser_type": "bot"}))
     sent.append(at("/nested", **SCRIPT, **{"$set": {"$raw_user_agent": BOTS[0]}, "$raw_user_agent": CHROME}))
-    site.send(*sent, segment=[segment(f"segment/{number}", agent, "analytics.js") for number, agent in enumerate(agents)]
-              + [segment("backend", BOTS[0], "@segment/analytics-node", "track")])
+    calls = [segment(f"segment/{number}", agent, "analytics.js") for number, agent in enumerate(agents)]
+    site.send(*sent, segment=[*calls, segment("backend", BOTS[0], "@segment/analytics-node", "track")])
     people = range(len(BOTS), len(agents))
     report = checked(site)
-    assert set(counts(report, "pages")) == {"/chosen", "/nested", *(f"/server/{number}" for number in range(len(agents))), *(
-        f"/{name}/{number}" for name in ("script", "js", "segment") for number in people)}
+    assert set(counts(report, "pages")) == {
+        "/chosen", "/nested", *(f"/server/{number}" for number in range(len(agents))),
+        *(f"/{name}/{number}" for name in ("script", "js", "segment") for number in people)}
     assert counts(report, "events") == {"paid": 1}
     assert totals(site, filters={"plan": ""}) == {"": report["current"]["views"]}
-    stored = site.call("query-events", "query", 200, {"sql": "SELECT library, count() FROM events GROUP BY library"})["data"]
-    assert dict(row.values() for row in stored) == {
-        "tallyman.js": len(PEOPLE) + 1, "web": len(agents) + 1, "posthog-node": len(agents), "analytics.js": len(agents),
-        "@segment/analytics-node": 1}
+    assert dict(rows_of(site, "SELECT library, count() FROM events GROUP BY library")) == {
+        "tallyman.js": len(PEOPLE) + 1, "web": len(agents) + 1, "posthog-node": len(agents),
+        "analytics.js": len(agents), "@segment/analytics-node": 1}
 
 
 def test_only_the_event_and_never_the_header_makes_a_bot(server):
