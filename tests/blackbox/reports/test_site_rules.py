@@ -12,6 +12,7 @@ from both_engines import serving
 from session_checks import check_against_events
 from visit_checks import EAGER, PERIOD, Site, view
 
+pytestmark = pytest.mark.costly
 SCRIPT = {"$lib": "tallyman.js"}
 CHROME = "Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/138.0.0.0 Safari/537.36"
 ANDROID = "Mozilla/5.0 (Linux; Android 13; {}) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/138.0 Mobile Safari/537.36"
