@@ -57,8 +57,9 @@ static struct entry *find(const struct problem_kind *kind, const char *subject)
 static bool is_alerting(const struct problem_kind *kind)
 {
     static const char *const from_strangers[] = {
-        "anonymous_uploads_refused", "capture_refused",      "events_invalid",
-        "project_not_cookieless",    "project_rate_limited", "rejected_list_full"};
+        "anonymous_uploads_refused", "capture_refused",        "events_invalid",
+        "posthog_js_missing",        "project_not_cookieless", "project_rate_limited",
+        "rejected_list_full"};
 
     for (size_t i = 0; i < sizeof from_strangers / sizeof *from_strangers; i++) {
         if (strcmp(kind->code, from_strangers[i]) == 0) {

@@ -162,6 +162,11 @@ static void print_server(struct slice status, const char *server)
         if (number(disk, "engine_bytes") > 0) {
             output_printf(", %s", status_size(number(disk, "engine_bytes")).text);
         }
+        struct slice engine = field(status, "engine");
+        /* A running engine may not respond, or may have been restarted. */
+        if (slice_eq(field(engine, "state"), SLICE("\"running\""))) {
+            put_text("; ", engine, "detail", "");
+        }
         output_printf("\n");
     }
     output_printf(LABEL "%llu events, %s\n", "History", number(field(status, "frontier"), "events"),

@@ -5,6 +5,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/log.h"
 #include "config/config.h"
 #include "term/suggest.h"
 
@@ -71,6 +72,20 @@ static const char *nearest_setting(struct slice name)
     return nearest;
 }
 
+/* Kubernetes and Docker add many variables for each service whose name begins with ours. */
+static bool is_worth_a_line(const char *variable)
+{
+    static const char *const expected[] = {"_PORT_", "_SERVICE_", "_ENV_", "=tcp://",
+                                           PREFIX "TOKEN="};
+
+    for (size_t i = 0; i < sizeof expected / sizeof *expected; i++) {
+        if (strstr(variable, expected[i]) != nullptr) {
+            return false;
+        }
+    }
+    return slice_starts(slice_cstr(variable), SLICE(PREFIX));
+}
+
 int misspelt_check_environment(struct err *e)
 {
     for (char **variable = environ; *variable != nullptr; variable++) {
@@ -82,6 +97,11 @@ int misspelt_check_environment(struct err *e)
                            "the environment variable %.*s is not a setting; did you mean %s? If it "
                            "has another purpose, rename it or unset it for the server",
                            (int)name.len, name.ptr, setting);
+        }
+        if (setting == nullptr && is_worth_a_line(*variable)) {
+            log_line(LOG_INFO, "config",
+                     "%.*s is not a setting; `tallyman serve --help` lists them", (int)name.len,
+                     name.ptr);
         }
     }
     return 0;

@@ -76,6 +76,9 @@ void exit_reason_read(const char *dir, int exit_code, char *out, size_t size)
     const char *usual = "";
 
     switch (exit_code) {
+    case 0:
+        usual = "a signal asked it to stop, or it loads newer time zone rules";
+        break;
     case ENGINE_EXIT_USAGE:
         usual = "invalid options";
         break;

@@ -80,6 +80,12 @@ static bool names_login_field(struct slice stem, const char *word)
     return name.len == 0 || cut_any_ending(&name, WORDS("user", "login", "account", "admin", "db"));
 }
 
+static bool names_pin(struct slice stem)
+{
+    return names_login_field(stem, "pin") ||
+           cut_any_ending(&stem, WORDS("card_pin", "card-pin", "cardpin"));
+}
+
 /* As in verification_code or resetCode, but not in preset_code. */
 static bool names_sign_in_code(struct slice name)
 {
@@ -133,7 +139,7 @@ enum secret_kind secret_kind_of(struct slice name)
     if (names_login_field(stem, "pass") || names_login_field(stem, "pw")) {
         return SECRET_PASSWORD_OR_TICKET;
     }
-    if (names_one_time_password(name) || names_login_field(stem, "pin")) {
+    if (names_one_time_password(name) || names_pin(stem)) {
         return SECRET_ONE_TIME_PASSWORD;
     }
     if (cut_any_ending(&name, WORDS("signature", "sig"))) {
@@ -281,7 +287,7 @@ bool secret_is_value(enum secret_kind kind, struct slice name, struct slice valu
                 (s.count[CAPITAL] > 1 && s.count[SMALL] > 0 && is_jumble(&s)));
     case SECRET_ONE_TIME_PASSWORD:
         /* `pin` also names a place on a map, or a picture by its long ID. */
-        if (names_login_field(field_stem(name), "pin")) {
+        if (names_pin(field_stem(name))) {
             return s.count[DIGIT] == s.length && s.length >= CODE_CHARS_MIN &&
                    s.length <= PIN_DIGITS_MAX;
         }

@@ -35,7 +35,7 @@ ONCE_STORED = [
       for value in ("correct+horse+battery", "abc")),
     *(f"/?{name}=<{value}>&a=1" for name in ("pw", "PW", "pw2", "new_pw", "user[pw]")
       for value in ("hunter2", "sunshine")),
-    *(f"/?{name}=<{value}>&a=1" for name in ("pin", "PIN", "login_pin", "user%5Bpin%5D", "pin_confirm")
+    *(f"/?{name}=<{value}>&a=1" for name in ("pin", "PIN", "login_pin", "card_pin", "user%5Bpin%5D", "pin_confirm")
       for value in ("4821", "48213907")),
     "/?next=%2F%3Fpin%3D<4821>%26pw%3D<hunter2>"]
 # The nearest honest values of those names.

@@ -62,6 +62,14 @@ def test_variables_with_other_purposes_stop_nothing(source):
     assert (done.returncode, done.stderr) == (0, "")
 
 
+def test_a_guessed_name_is_logged_without_its_value():
+    guesses = [f"TALLYMAN_{name}" for name in ("DATA_DIR", "PORT", "CLICKHOUSE_PASSWORD", "MAX_CONNECTIONS")]
+    quiet = ["TALLYMAN_TOKEN", "TALLYMAN_SERVICE_HOST", "TALLYMAN_PORT_8080_TCP_ADDR", "TALLYMAN_ISSUER", "HOME"]
+    done = tallyman("serve", "--check-config", env=dict.fromkeys(guesses + quiet, "https://hidden.example"))
+    assert done.returncode == 0 and re.findall(r"(\w+) is not a setting", done.stderr) == guesses
+    assert "hidden" not in done.stderr
+
+
 def test_only_serve_refuses_and_it_creates_nothing(make_server, workdir):
     env = {"TALLYMAN_TRUSTED_PROXY": "10.0.0.1", "TALLYMAN_TRUSTED_PROXIES": "127.0.0.1"}
     assert tallyman("status", "--data", make_server().data, env=env).returncode == 0

@@ -23,7 +23,8 @@ def codes(server):
 
 @pytest.mark.parametrize("page", ["production.md", "containers.md"])
 def test_the_monitor_alerts_on_a_failed_backup_but_not_on_strangers(make_server, workdir, page):
-    server, recipe = make_server(default_access=True), section(page, "Get alerts")
+    server = make_server("--posthog-js-dir", str(workdir), default_access=True)
+    recipe = section(page, "Get alerts")
     key = json.loads(create_key(server, recipe))["token"]
     healthy = re.search(r"must contain \| `(.*)`", recipe)[1].encode()
 
@@ -39,7 +40,8 @@ def test_the_monitor_alerts_on_a_failed_backup_but_not_on_strangers(make_server,
         assert server.request("POST", "/capture", body=json.dumps({"api_key": "tmc_none"})).status >= 400
         server.request("POST", "/batch", body=json.dumps({"api_key": token, "batch": [{"event": ""}]}))
     assert server.request("POST", "/v2/batch", body=json.dumps({"api_key": token})).status >= 400
-    wait_for(lambda: {"capture_refused", "events_invalid"} <= codes(server))
+    assert server.get("/static/surveys.js").status == 404
+    wait_for(lambda: {"capture_refused", "events_invalid", "posthog_js_missing"} <= codes(server))
     assert not alerts() and server.metric("tallyman_problems") >= 3
 
     (workdir / "backups").write_text("a file is in the way")

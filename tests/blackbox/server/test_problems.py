@@ -3,6 +3,7 @@ import json
 import os
 import pty
 import re
+import signal
 import socket
 import subprocess
 import time
@@ -32,6 +33,16 @@ def on_a_terminal(server, *arguments):
             shown += screen.read(65536)
     assert (done.returncode, done.stderr) == (0, b"")
     return shown[:-1].decode().replace("\r\n", "\n")
+
+
+def test_the_summary_says_why_the_engine_was_restarted(server):
+    def summary():
+        return re.search(r"^Engine +(.*)$", on_a_terminal(server), re.M)[1]
+
+    wait_for(lambda: server.get("/api/v1/status", unix=True).json["sink"]["connected"])
+    assert ";" not in summary()
+    os.kill(int(re.search(r"tallyman-engine: started, process (\d+)", server.log)[1]), signal.SIGTERM)
+    wait_for(lambda: re.fullmatch("running.*; last exit: exit code 0: a signal asked it to stop.*", summary()))
 
 
 @pytest.mark.no_engine
