@@ -11,6 +11,7 @@
     X(components, css) \
     X(components, js) \
     X(csv, js) \
+    X(daily_id, js) \
     X(destination, js) \
     X(dialog, js) \
     X(dom, js) \

@@ -165,6 +165,13 @@ export function peopleTests() {
     assert.equal(await page.getByRole('searchbox').inputValue(), 'paid');
   });
 
+  test('people: a search of events for an email address finds those of its user and their device', async () => {
+    await page.getByRole('searchbox').fill(ZOE[1].toUpperCase());
+    await click('Search');
+    await see('invited', rows);
+    assert.deepEqual(new Set(await rows.getByRole('link').allTextContents()), new Set(['zoe', 'laptop']));
+  });
+
   test('people: the list of persons is paged and filtered', async () => {
     await follow('Persons');
     await see(ZOE[1], page.locator('[data-label=Email]').first());

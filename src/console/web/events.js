@@ -14,11 +14,12 @@ import {
   toast,
 } from './components.js';
 import { ask, showDetails } from './dialog.js';
+import { isDailyId } from './daily_id.js';
 import { h } from './dom.js';
 import { errorStack } from './error_stack.js';
 import { EVENT_FIELDS, EVENT_NAME, interaction, isView, ownText } from './event_text.js';
 import { asText, capitalize } from './format.js';
-import { PAGE_ROWS, pagedTable } from './live.js';
+import { PAGE_ROWS, pagedTable, recentFirst } from './live.js';
 import { routeParams, setParams, withParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -123,32 +124,63 @@ export async function wholeEvents(signal, project, rows) {
 
 /**
  * Finds the page's keys first, so that only its own properties are read.
- * @param {string} search @param {string | undefined} before
+ * @param {string} search @param {string[]} users @param {string | undefined} before
+ * @param {Json} [span] Of the operation get-arrivals.
  */
-function latestSql(search, before) {
+function latestSql(search, users, before, span) {
+  const arrived = span ? `toDate(received_at) >= ${quote(span.since)}` : '1';
   const conditions = [
+    arrived,
+    span ? `event_id > ${quote(span.after_id)}` : '1',
     before ? `event_id < ${quote(before)}` : '1',
     search
-      ? `(positionCaseInsensitiveUTF8(${EVENT_NAME}, ${quote(search)}) OR distinct_id = ${quote(search)})`
+      ? `(positionCaseInsensitiveUTF8(${EVENT_NAME}, ${quote(search)}) OR distinct_id IN (${users.map(quote)}))`
       : '1',
   ];
   return `SELECT ${EVENT_FIELDS}
-    FROM events WHERE (received_at, uuid) IN (
+    FROM events WHERE ${arrived} AND (received_at, uuid) IN (
       SELECT received_at, uuid FROM events WHERE ${conditions.join(' AND ')}
       ORDER BY event_id DESC LIMIT ${PAGE_ROWS + 1})
     ORDER BY event_id DESC`;
 }
 
+const EMAIL = /^\s*[^\s@]{1,64}@[^\s@]{1,190}\s*$/;
+
+/**
+ * The text as an ID, and the IDs of those who have it as their email address. Their daily IDs' events may be
+ * someone else's.
+ * @param {string} project @param {string} text @param {AbortSignal} signal @returns {Promise<string[]>}
+ */
+async function usersOf(project, text, signal) {
+  if (!EMAIL.test(text)) return [text];
+  /** @type {{ persons: Json[] }} */
+  const { persons } = await api(`${projectPath(project)}/persons/search`, {
+    query: { text },
+    signal,
+  });
+  const owners = persons.filter(({ email }) => email.toLowerCase() === text.trim().toLowerCase());
+  return [text, ...owners.flatMap((each) => each.distinct_ids).filter((id) => !isDailyId(id))];
+}
+
 /** @type {import('./projects.js').Tab} */
 export function eventsTab(signal, { id }) {
   let search = routeParams().get('search') ?? '';
+  /** @type {string[] | undefined} */
+  let users;
+  let shortSpans = 0; // those that have not filled a page of this search
   const list = pagedTable(signal, {
     async load(before, current) {
-      const { data } = await runSql(id, latestSql(search, before), current);
-      return {
-        rows: data.slice(0, PAGE_ROWS),
-        next: data.length > PAGE_ROWS ? data[PAGE_ROWS - 1].id : null,
-      };
+      const ids = (users ??= await usersOf(id, search, current));
+      /** @type {{ spans: Json[] }} */
+      const { spans } = await api(`${projectPath(id)}/arrivals`, { signal: current });
+      return recentFirst(spans.slice(shortSpans), async (span) => {
+        shortSpans = span ? spans.indexOf(span) : spans.length;
+        const { data } = await runSql(id, latestSql(search, ids, before, span), current);
+        return {
+          rows: data.slice(0, PAGE_ROWS),
+          next: data.length > PAGE_ROWS ? data[PAGE_ROWS - 1].id : null,
+        };
+      });
     },
     columns: [
       ['Event', (row) => eventButton(id, row, row.name)],
@@ -165,7 +197,10 @@ export function eventsTab(signal, { id }) {
     forDownload: (rows) => wholeEvents(signal, id, rows),
     whenEmpty: () =>
       search
-        ? empty('No matching events', 'Search for part of an event name, or a whole user ID.')
+        ? empty(
+            'No matching events',
+            'Search for part of an event name, or a whole user ID or email address.',
+          )
         : empty(
             'No events yet',
             'They appear here once they are delivered.',
@@ -183,6 +218,7 @@ export function eventsTab(signal, { id }) {
     () => {
       search = input.value;
       setParams({ search });
+      [users, shortSpans] = [undefined, 0];
       list.restart();
     },
     input,

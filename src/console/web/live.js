@@ -98,6 +98,20 @@ export function pager(page, more, go) {
  * @property {boolean} [keepsPage] Back and Reload return to the same page. For one list in a view, with its filters in the URL.
  */
 
+/**
+ * For a list with the newest rows first. It reads only a short span of time, and a longer one while that leaves no
+ * next page. The last attempt has no span.
+ * @template Span @template {{ next?: unknown }} Page
+ * @param {Span[]} spans @param {(span?: Span) => Promise<Page>} load
+ */
+export async function recentFirst(spans, load) {
+  for (const span of spans) {
+    const page = await load(span);
+    if (page.next != null) return page;
+  }
+  return load();
+}
+
 /** Objects and lists become JSON, each in one cell. @param {Json} row */
 const withJsonCells = (row) =>
   Object.fromEntries(

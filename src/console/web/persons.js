@@ -13,6 +13,7 @@ import {
   stats,
   time,
 } from './components.js';
+import { isDailyId } from './daily_id.js';
 import { closeDialog } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { erasePerson, erasureList, erasureReport } from './erasure.js';
@@ -20,45 +21,33 @@ import { SDK_PROPERTY } from './event_text.js';
 import { personRoute } from './events.js';
 import { askFilter, filterAddition, filterChips, filterObject, filtersIn } from './filters.js';
 import { asText, count, localTime, number } from './format.js';
-import { PAGE_ROWS, live, pagedTable } from './live.js';
+import { PAGE_ROWS, live, pagedTable, recentFirst } from './live.js';
 import { routeParams, setParams } from './route.js';
-import { isDailyId, timeline } from './timeline.js';
+import { timeline } from './timeline.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
 const IDS_SHOWN = 100;
 const IDLE_MS = 60000;
-/** The profile values that the search reads, in the order in which they name a person. */
-const NAME_KEYS = ['name', '$name', 'Name', 'email', '$email', 'Email'];
-/** As {{device pattern}} in analysis.sql. */
-const DEVICE_ID = /^([0-9a-fA-F]{8,}(-[0-9a-fA-F]+){4}[RS]?|[0-9a-zA-Z_-]{22})$/;
-
-/** @param {string} id */
-const isDeviceId = (id) => isDailyId(id) || DEVICE_ID.test(id);
+const RECENT_DAYS = [1, 30];
 
 /** A user without a cookie gets a daily ID for each day and network. @param {string[]} ids */
 const listedIds = (ids) => (ids.every(isDailyId) ? ids : ids.filter((id) => !isDailyId(id)));
 
-/** @param {string[]} ids */
-const preferredId = (ids) => ids.filter((id) => !isDeviceId(id)).sort()[0] ?? listedIds(ids)[0];
-
-/** @param {unknown} value */
-const textOf = (value) => (typeof value === 'string' ? value : '');
-
-/** @param {Json} [properties] */
-const profileName = (properties = {}) =>
-  NAME_KEYS.map((key) => textOf(properties[key])).find(Boolean);
-
 /** @param {Json} person */
-const displayName = ({ properties, distinct_ids: ids, person_id: id }) =>
-  profileName(properties) || preferredId(ids) || id;
+const displayName = (person) =>
+  person.name ||
+  person.email ||
+  person.user_id ||
+  listedIds(person.distinct_ids)[0] ||
+  person.person_id;
 
 /** An application can also name a user without an identify call: with its own ID, and a name or email. @param {Json} person */
 function kindBadge(person) {
-  const hasOwnId = !person.distinct_ids.every(isDeviceId);
+  const hasOwnId = person.user_id !== undefined;
   // The site script's cookie claims a daily ID with an alias, which names nobody.
   const isCookie = person.alias_only && !hasOwnId && listedIds(person.distinct_ids).length === 1;
-  if ((person.is_identified && !isCookie) || (hasOwnId && profileName(person.properties))) {
+  if ((person.is_identified && !isCookie) || (hasOwnId && (person.name || person.email))) {
     return badge('Identified', 'good');
   }
   return badge(hasOwnId ? 'Not identified' : 'Anonymous');
@@ -68,17 +57,20 @@ function kindBadge(person) {
 function search(signal, project) {
   const text = () => routeParams().get('search') ?? '';
   const filters = () => filtersIn(routeParams(), 'person');
+  let spans = RECENT_DAYS;
   const list = pagedTable(signal, {
-    async load(after, current) {
-      const body = { text: text(), filters: filterObject(filters()), limit: PAGE_ROWS, after };
-      const page = await apiExact(`${projectPath(project)}/persons/list`, {
-        method: 'POST',
-        readOnly: true,
-        body,
-        signal: current,
-      });
-      return { rows: page.persons, next: page.next_after };
-    },
+    // An exact match comes first, however long ago it was seen.
+    load: (after, current) =>
+      recentFirst(text() ? [] : spans, async (days) => {
+        spans = spans.filter((each) => each >= (days ?? Infinity));
+        const page = await apiExact(`${projectPath(project)}/persons/list`, {
+          method: 'POST',
+          readOnly: true,
+          body: { text: text(), filters: filterObject(filters()), limit: PAGE_ROWS, after, days },
+          signal: current,
+        });
+        return { rows: page.persons, next: page.next_after };
+      }),
     columns: [
       ['Person', (row) => link(displayName(row), personRoute(project, row.distinct_ids[0]))],
       ['Email', (row) => row.email],
@@ -106,6 +98,7 @@ function search(signal, project) {
   /** @type {import('./analysis.js').Update} */
   function update(changes) {
     setParams(changes);
+    spans = RECENT_DAYS;
     replace(chips, filterChips(filters(), new Map(), update));
     list.restart();
   }
@@ -235,7 +228,7 @@ async function personPage(signal, project, id) {
     });
     // A daily ID's page must neither name nor erase whoever has claimed it.
     const isClaimed = isDailyId(id) && person.distinct_ids?.length > 1;
-    return isClaimed ? { distinct_ids: [id], properties: {} } : person;
+    return isClaimed ? { distinct_ids: [id], properties: {} } : { ...person, ...person.display };
   }
   const first = await load(signal);
   if (first.error) return noSuchPerson(project);
@@ -243,6 +236,7 @@ async function personPage(signal, project, id) {
   const gone = new AbortController();
   const whileShown = anySignal(signal, gone.signal);
   let shown = '';
+  let ids = listedIds(first.distinct_ids);
   /** @param {Json} person */
   function show(person) {
     if (JSON.stringify(person) === shown) return;
@@ -252,6 +246,7 @@ async function personPage(signal, project, id) {
       closeDialog();
       replace(page, noSuchPerson(project));
     } else {
+      ids = listedIds(person.distinct_ids);
       replace(heading, personHeading(project, person));
       replace(
         aside,
@@ -260,14 +255,17 @@ async function personPage(signal, project, id) {
       );
     }
   }
-  const [user] = listedIds(first.distinct_ids);
+  const [user] = ids;
   show(first);
   page.append(
     heading,
     activity(whileShown, project, user, (current) => load(current).then(show)),
     div(
       'with-aside person',
-      card({ title: 'Timeline' }, timeline(whileShown, project, user)),
+      card(
+        { title: 'Timeline' },
+        timeline(whileShown, project, () => ids),
+      ),
       aside,
     ),
   );

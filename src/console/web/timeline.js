@@ -1,6 +1,7 @@
 // What a person did, newest first and grouped by session.
-import { api, projectPath, runSql } from './api.js';
+import { api, projectPath, quote, runSql } from './api.js';
 import { empty } from './components.js';
+import { DAILY_PREFIX } from './daily_id.js';
 import { div, h } from './dom.js';
 import { EVENT_FIELDS, eventPage, headline, isView, ownText } from './event_text.js';
 import { eventButton, wholeEvents } from './events.js';
@@ -11,22 +12,17 @@ import { PAGE_ROWS, pagedList } from './live.js';
 
 const REFRESH_MS = 60000;
 
-const DAILY_PREFIX = 'cookieless_';
-/** @param {string} id */
-export const isDailyId = (id) => id.startsWith(DAILY_PREFIX);
+/** A longer list of IDs may not fit into a statement. */
+const LISTED_LENGTH_MAX = 50000;
 
-/**
- * Selects the events of the person who has the distinct ID `user`, faster than person_events. Those of their
- * daily IDs may be someone else's, so a daily ID selects only its own.
- * @param {string} user
- */
-const ownEvents = (user) =>
-  isDailyId(user)
-    ? 'distinct_id = {user:String}'
-    : `distinct_id IN (
-  SELECT {user:String} UNION ALL SELECT distinct_id FROM person_distinct_ids
-  WHERE person_id IN (SELECT person_id FROM person_distinct_ids WHERE distinct_id = {user:String})
-    AND NOT startsWith(distinct_id, '${DAILY_PREFIX}'))`;
+/** Selects events faster than person_events. @param {string[]} ids As for `timeline`. */
+function hasId(ids) {
+  const listed = ids.map(quote).join();
+  if (listed.length <= LISTED_LENGTH_MAX) return `distinct_id IN (${listed})`;
+  return `distinct_id IN (SELECT distinct_id FROM person_distinct_ids
+    WHERE person_id IN (SELECT person_id FROM person_distinct_ids WHERE distinct_id = ${quote(ids[0])})
+      AND NOT startsWith(distinct_id, '${DAILY_PREFIX}'))`;
+}
 
 /** Times in this form compare as text, to the microsecond. @param {Json} event */
 const timeOf = ({ timestamp }) => `${timestamp.replace(' ', 'T')}Z`;
@@ -43,26 +39,23 @@ function sessionOf(event, sessions) {
   return running.find((each) => each.session_id.startsWith(`${device}-`)) ?? running[0];
 }
 
-/** @param {string} project @param {string} user @param {Json | undefined} last @param {AbortSignal} signal */
-async function loadPage(project, user, last, signal) {
+/** @param {string} project @param {string[]} ids @param {Json | undefined} last @param {AbortSignal} signal */
+async function loadPage(project, ids, last, signal) {
   const older = last
     ? 'AND (timestamp, event_id) < (toDateTime64({at:String}, 6), {id:UInt64})'
     : '';
   // Finds the page's keys first, so that only its own properties are read.
   const sql = `SELECT ${EVENT_FIELDS}, session_id, anonymous_id FROM events WHERE (received_at, uuid) IN (
-      SELECT received_at, uuid FROM events WHERE ${ownEvents(user)} ${older}
+      SELECT received_at, uuid FROM events WHERE ${hasId(ids)} ${older}
       ORDER BY timestamp DESC, event_id DESC LIMIT ${PAGE_ROWS + 1})
     ORDER BY timestamp DESC, event_id DESC`;
-  const { data } = await runSql(project, sql, signal, {
-    user,
-    ...(last && { at: last.timestamp, id: last.id }),
-  });
+  const { data } = await runSql(project, sql, signal, last && { at: last.timestamp, id: last.id });
   /** @type {Json[]} */
   const events = data.slice(0, PAGE_ROWS);
   if (events.length === 0) return { rows: [] };
   const oldest = events[events.length - 1];
   const { sessions } = await api(`${projectPath(project)}/persons/sessions`, {
-    query: { distinct_id: user, from: timeOf(oldest), to: timeOf(events[0]) },
+    query: { distinct_id: ids[0], from: timeOf(oldest), to: timeOf(events[0]) },
     signal,
   });
   return {
@@ -147,10 +140,13 @@ function sessionGroup(project, events) {
   );
 }
 
-/** @param {AbortSignal} signal @param {string} project @param {string} user Any of the person's IDs. */
-export const timeline = (signal, project, user) =>
+/**
+ * @param {AbortSignal} signal @param {string} project
+ * @param {() => string[]} ids The person's IDs as they are now, without daily IDs; or one daily ID.
+ */
+export const timeline = (signal, project, ids) =>
   pagedList(signal, {
-    load: (last, current) => loadPage(project, user, last, current),
+    load: (last, current) => loadPage(project, ids(), last, current),
     render: (events) =>
       div(
         '',
