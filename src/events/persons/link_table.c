@@ -131,8 +131,12 @@ static int64_t try_migration(struct script *s)
         return daily;
     }
     check_space(s, (uint64_t)script_column(s, "bytes"));
-    if (clickhouse_detached_parts(s, PERSON_IDS_TABLE) == DETACHED_SOME) {
-        script_fail(s, "the table has detached parts");
+    enum detached_parts detached = clickhouse_detached_parts(s, PERSON_IDS_TABLE);
+    if (detached != DETACHED_NONE) {
+        script_fail(s, detached == DETACHED_SOME
+                           ? "the table has detached parts"
+                           : "the table may have detached parts; grant clickhouse_user SELECT ON "
+                             "system.detached_parts");
     }
     refuse_during_deletion(s);
     replace_table(s, id);
@@ -261,12 +265,33 @@ static int keep_late_links(struct job *job, struct late_links *late, struct err 
     return r;
 }
 
+/* Events and corrections from before this start may not have kept their links, so the search must
+ * find them in ClickHouse. */
+static int has_earlier_backlog(struct link_table *t, struct sqlite3 *db, int64_t *found,
+                               struct err *e)
+{
+    int r = t->next_event_id != 0
+                ? 0
+                : db_number(db, "SELECT value FROM meta WHERE name = 'next_event_id'", 0,
+                            &t->next_event_id, e);
+
+    return r != 0
+               ? r
+               : sql_numbers(
+                     db,
+                     "SELECT EXISTS(SELECT 1 FROM events WHERE id < ?1"
+                     " AND id NOT IN (SELECT event_id FROM delivery_quarantine))"
+                     " OR EXISTS(SELECT 1 FROM mutation_outbox JOIN mutation_audit USING (revision)"
+                     " WHERE kind = 'correction' AND state = 'pending')",
+                     SQL_ARGS(SQL_INT(t->next_event_id)), found, e);
+}
+
 int link_table_settle(struct link_table *t, struct job *job, struct err *e)
 {
     struct script *s = job->clickhouse;
     struct late_links late = {};
     bool is_sorted = true;
-    int64_t was_settled = 0;
+    int64_t was_settled = 0, must_wait = 0;
 
     for (unsigned i = 0; i < shard_count(s->target); i++) {
         is_sorted = is_sorted && t->is_sorted[i];
@@ -276,6 +301,10 @@ int link_table_settle(struct link_table *t, struct job *job, struct err *e)
     }
     int r = db_number(job->db, "SELECT value FROM meta WHERE name = 'persons_settled'", 0,
                       &was_settled, e);
+    r = r != 0 || was_settled != 0 ? r : has_earlier_backlog(t, job->db, &must_wait, e);
+    if (must_wait != 0) {
+        return 0;
+    }
     r = r != 0 || was_settled != 0 ? r : keep_late_links(job, &late, e);
     if (r != 0 || late.kept != 0) {
         return r != 0 ? r : JOB_AGAIN;

@@ -15,6 +15,7 @@ struct link_table {
     uint64_t next_migration_ns[SHARDS_MAX];
     uint64_t next_search_ns;
     uint64_t failures;
+    int64_t next_event_id; /* when the first search was due */
 };
 
 /* Any thread: whether a statement may leave out the links that have expired. */
