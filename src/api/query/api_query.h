@@ -29,7 +29,8 @@ enum manage_query_format {
 #define SHARED_SECONDS_MAX 30         /* for which viewers can get the same response */
 #define SHARED_BYTES_MAX   (1u << 20) /* of such a response, because each viewer gets a copy */
 
-enum { REPORT_MANY_PARTS = 1, REPORT_NO_PAUSES = 2, REPORT_VARIANTS = 4 };
+/* With REPORT_RESOLVED, `parts` has the columns `linked` and `opened` of a working set. */
+enum { REPORT_MANY_PARTS = 1, REPORT_NO_PAUSES = 2, REPORT_RESOLVED = 4, REPORT_VARIANTS = 6 };
 
 /* A report's SQL continues a WITH clause that defines `share`, `earliest_day`, `links`, `zone` and
  * `parts`. */
@@ -60,6 +61,7 @@ struct report_plan {
     unsigned share;        /* one in this many persons is counted */
     int64_t as_of_ms;      /* if the result is approximate: the Unix time up to which it counts */
     int64_t earliest_day;  /* as in struct session_source */
+    uint64_t working_set;  /* the number of the one that has its parts, or 0 */
     bool is_reduced;       /* to a smaller sample, after a limit was met */
     bool uses_system_zone; /* instead of ClickHouse's built-in rules for the report's zone */
     bool is_small;         /* the period has few events in the session table */

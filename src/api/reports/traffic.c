@@ -316,7 +316,7 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
     struct query_report *report = &((struct analysis *)call->state)->report;
     struct selection s = select_lists(call);
     bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
-    bool from_first = starts_a_month(call);
+    bool resolved = (variant & REPORT_RESOLVED) != 0, from_first = starts_a_month(call);
     struct fragments f = {};
     bool by_goal = traffic_has_any(c, FIRST_GOAL, CONDITION_COUNT);
     bool by_visit = traffic_has_any(c, 0, FIRST_GOAL);
@@ -344,7 +344,8 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
                                          : "{{host passes}} AND notEmpty({{passing pages}})"},
         {"counts",
          .sql = many && !filtered ? "{{counts of many parts}}" : "{{counts of sessions}}"},
-        {"parts of sessions", .sql = pauses ? "{{rows with sessions}}" : "{{rows}}"},
+        {"and links", .sql = resolved ? "" : " LEFT ANY JOIN links USING (sender)"},
+        {"parts of sessions", .sql = pauses && !resolved ? "{{rows with sessions}}" : "{{rows}}"},
         {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
         {"for filters", .sql = filtered ? "{{filtered sessions}}" : ""},
         {"sessions to count", .sql = baseline ? "{{sessions and the baseline}}" : sessions},

@@ -2,6 +2,7 @@
 --
 -- It reads `parts` (derived.sql). A part is one or more events of a session that have the same sender, site and origin,
 -- and are either all views (`viewed`) or all other events. `links` gives a sender's person, as `linked`.
+-- The parts of a working set already have that column, and `opened` from {{rows with sessions}}.
 -- The period runs from `since` to `until`, a list has at most `wanted` rows, and one person in `share` is read.
 --
 -- The stages, with Ann, who comes from Google on the third day of a daily report, views / and /pricing, and signs up:
@@ -56,7 +57,7 @@ tracked AS (
     actor + recent + 2 * nobody AS person,
     intHash64(person) + session_key AS stream,
     if({{is an unclaimed daily ID}}, 3, by_person) AS sender_kind
-  FROM parts LEFT ANY JOIN links USING (sender)
+  FROM parts{{and links}}
   WHERE began >= toDateTime64(toDateTime(earlier_day, zone), 6) AND began < toDateTime64(until, 6)
     AND (recent OR began < toDateTime64(cut, 6)) AND (share = 1 OR actor % share = 0)),
 

@@ -22,6 +22,7 @@ int traffic_views_write(struct call *call, const struct conditions *c, unsigned 
     bool by_goal = traffic_has_any(c, FIRST_GOAL, CONDITION_COUNT);
     bool by_session = by_goal || c->on[ON_ORIGIN].len != 0 || c->on[ON_ENDS].len != 0;
     bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
+    bool resolved = (variant & REPORT_RESOLVED) != 0;
 
     if (!traffic_views_wanted(call)) {
         buf_put_cstr(&out->rows, "listed");
@@ -40,8 +41,12 @@ int traffic_views_write(struct call *call, const struct conditions *c, unsigned 
          .sql = traffic_wants(call, "page_times") ? "{{views or leaves}}" : "viewed"},
         {"session has the page",
          .sql = many && by_page ? "{{among the sessions with the page}}" : "1"},
-        {"rows", .sql = "all_steps"},
-        {"steps of sessions", .sql = pauses ? "{{rows with sessions}}" : "all_steps"},
+        {"rows", .sql = "all_steps"}, {"and opened", .sql = resolved ? ", opened" : ""},
+        {"has no link",
+         .sql = resolved ? "linked = 0" : "sender NOT IN (SELECT sender FROM links)"},
+        {"and linked", .sql = resolved ? ", linked" : ""},
+        {"and links", .sql = resolved ? "" : "\n  LEFT ANY JOIN links USING (sender)"},
+        {"steps of sessions", .sql = pauses && !resolved ? "{{rows with sessions}}" : "all_steps"},
         {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
         {"sessions to count", .sql = by_goal ? "filtered_sessions" : "all_sessions"},
         {"session is kept", .sql = by_goal ? "meets_goals" : "passes"},
