@@ -70,6 +70,7 @@ parts AS (
     toLowCardinality(if(began <= entry_until, entry_campaign, utm_campaign)) AS utm_campaign)
 
 -- An entry is the first of a run of excluded views, if it has a source. Without a session ID, a pause ends the run.
+-- Of NOT (a AND b), ClickHouse 26.7 sends a shard only NOT a if b has a lambda, as a page does. So this says NOT a OR NOT b.
 -- name: join entries
 ASOF LEFT JOIN (
   WITH CAST(entry_origins, 'Array(String)') AS entry_fields
@@ -80,7 +81,7 @@ ASOF LEFT JOIN (
     WITH first_page AS address
     SELECT {{key of an entry}} AS entry_key, any(timed) AS has_pauses,
       arraySort(groupArray((began, ended, toString(origins)))) AS excluded_views
-    FROM all_parts WHERE viewed AND NOT ({{host is kept}} AND {{path is kept}}) AND {{entry is in time}}
+    FROM all_parts WHERE viewed AND (NOT {{host is kept}} OR NOT {{path is kept}}) AND {{entry is in time}}
     GROUP BY entry_key)
   ARRAY JOIN arraySplit((own, prior) -> has_pauses AND own.1 > addMinutes(prior, 30),
     excluded_views, arrayShiftRight(excluded_views.2, 1)) AS run
