@@ -16,7 +16,7 @@ const PAGES = [
   ['', '/blog/index.php?cat=3&p=7&sid=private', '/blog/index.php?cat=3&p=7'],
   ['', '/blog/?p=2', '/blog/'],
   ['', '/a.php?p=12private&xp=1&P=2&page_id=&s=private%26p=1', '/a.php'],
-  ['&params=id,topic', '/item?topic=a%20b&q=private&id=x-1#/tab', '/item?topic=a%20b&id=x-1#/tab'],
+  ['&params=id, topic', '/item?topic=a%20b&q=private&id=x-1#/tab', '/item?topic=a%20b&id=x-1#/tab'],
   ['&params=id,topic', '/b.php?p=12&id=&uid=private', '/b.php'],
   ['&params=', '/c.php?p=12', '/c.php'],
 ]

@@ -122,8 +122,8 @@ static int check_kind(const struct filter *f, enum comparison comparison, struct
     }
     if (f->kind == FILTER_EXCLUDED_COUNTRY && (comparison != EQUALS || !is_country_code(text))) {
         return err_set(e, ERR_INVALID_REQUEST,
-                       "write a country as its two-letter code in upper case, as in \"GB\" or "
-                       "{\"is_not\":[\"DE\",\"AT\"]}");
+                       "write a country as its two-letter ISO code in upper case, as in \"GB\" for "
+                       "the United Kingdom or {\"is_not\":[\"DE\",\"AT\"]}");
     }
     while (*channel != NULL && !slice_eq(text, slice_cstr(*channel))) {
         channel++;

@@ -9,7 +9,7 @@
 /* "bot" must end a product's name or stand alone, and Cubot makes phones. */
 #define BOT_WORDS                                                               \
     "([a-tv-z]|[^c]u)bots?([/-]|$)|[^a-z]bot[/);]| bot mozilla|crawler|spider|" \
-    "scraping|synthetics"
+    "scraping|synthetic|uptime.?monitor"
 /* What an operator adds to a browser's user agent: an address, or a name after Gecko. Old browsers
  * also call themselves compatible, but never after Gecko or beside Chrome. */
 #define BOT_FORMS                                                                    \
@@ -22,7 +22,7 @@
     "playwright/|selenium|lighthouse|gtmetrix|ptst/|pingdom|dareboost|thousandeyes|site24x7|"  \
     "statuscake|checkly|dotcom-monitor|sitemonitor|ghost inspector|; rigor[)]| ylt |silktide|" \
     "hardenize|securityheaders|cookiehub|datanyze|linktiger|criticalcss|nitro-optimizer|"      \
-    "pwabuilderhttp|testlocally|page-preview|manus-user|scope3/|sqwatcher"
+    "pwabuilderhttp|testlocally|page-preview|manus-user|scope3/|sqwatcher|mshots|wp rocket"
 #define BOT_PATTERN BOT_WORDS "|" BOT_FORMS "|" BOT_NAMES
 
 /* The whole context of a bot's event from posthog-js, whose user agent has no column. */

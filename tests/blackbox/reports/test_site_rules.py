@@ -33,7 +33,8 @@ PAGES = {
 SOURCES = {
     **dict.fromkeys(["checkout.stripe.com", "billing.stripe.com", "www.paypal.com", "checkout.paddle.com",
                      "accounts.google.com", "accounts.google.co.uk", "appleid.apple.com", "login.microsoftonline.com",
-                     "acme.eu.auth0.com", "acme.auth.us-east-1.amazoncognito.com"], ("direct", "$direct")),
+                     "acme.eu.auth0.com", "acme.auth.us-east-1.amazoncognito.com", "www.mollie.com"],
+                    ("direct", "$direct")),
     **{host: ("other", host) for host in [
         "stripe.com", "docs.stripe.com", "developer.paypal.com", "notpaypal.com", "github.com", "community.auth0.com",
         "auth0.com", "apps.apple.com", "learn.microsoft.com", "checkout.stripe.com.example.org", "thankyou.com",
@@ -44,7 +45,8 @@ SOURCES = {
 BOTS = [f"{CHROME} DatadogSynthetics", f"{CHROME} GTmetrix", f"{CHROME} PTST/211202.211915", f"{CHROME} CybaaBot",
         f"{CHROME} (compatible; Google-Read-Aloud; +https://support.google.com/webmasters/answer/1061943)",
         CHROME.replace("Gecko)", "Gecko; Mediapartners-Google)"), CHROME.replace("Chrome", "HeadlessChrome"),
-        f"{CHROME} (+https://monitor.example)", "Mozilla/5.0 (compatible; bingbot/2.0)"]
+        f"{CHROME} (+https://monitor.example)", "Mozilla/5.0 (compatible; bingbot/2.0)",
+        f"{CHROME} RuxitSynthetic/1.0", f"{CHROME} WordPress.com mShots"]
 PEOPLE = [CHROME, ANDROID.format("CUBOT X30"), ANDROID.format("CUBOT_KINGKONG_7"), ANDROID.format("KingKong 9; CUBOT"),
           ANDROID.format("P80; wv") + " Instagram 406.0 Android (33/13; 480dpi; 1080x2400; CUBOT/CUBOT; P80; en_US)",
           ANDROID.format("Pixel 8; wv") + " [FB_IAB/FB4A;FBAV/470.0;] Pinterest/Android GSA/15.1 musical_ly",
