@@ -1063,7 +1063,7 @@ MUTANTS = [
     ("viewer-sees-tokens-in-pathnames", "a breakdown by $pathname lists password-reset links",
      [("src/api/reports/analyses.c", "!= NULL || caller_is_viewer(w->call->caller);", "!= NULL;")], ["hidden tokens"]),
     ("viewer-guesses-tokens-in-names", "a trend of a page call's name confirms a token",
-     [("src/api/reports/analyses.c", "(NOT viewed OR page_group(", "(1 OR page_group(")], ["hidden tokens"]),
+     [("src/api/reports/analyses.sql", "(NOT viewed OR page_group(", "(1 OR page_group(")], ["hidden tokens"]),
     ("viewer-lists-clicks-with-views", "one view among several events reveals the paths of the others",
      [("src/api/reports/analyses.c", "only_views &= is_view(name);", "only_views = is_view(name);")],
      ["event names"]),

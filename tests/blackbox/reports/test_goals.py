@@ -26,7 +26,8 @@ def server(request):
 
 
 def visit(user, referrer, *steps, day="03-25"):
-    """A step is a path, an event's name, or the address of a clicked link. As with the site script, there is no session ID."""
+    """A step is a path, an event's name, or the address of a clicked link. As with the site script, there is no
+    session ID."""
     def event(minute, step):
         common = {"$session_id": "", "$host": "www.shop.example", "$referring_domain": referrer}
         time = f"{day}T10:{minute:02}"
@@ -35,7 +36,8 @@ def visit(user, referrer, *steps, day="03-25"):
         if "." not in step:
             return view(user, time, steps[0], step, **common)
         outbound = {"$external_click_url": step} if "//" in step else {}
-        return view(user, time, steps[0], "$autocapture", **common, **outbound, **{"$elements_chain": f'a:href="{step}"'})
+        chain = {"$elements_chain": f'a:href="{step}"'}
+        return view(user, time, steps[0], "$autocapture", **common, **outbound, **chain)
 
     return [event(minute, step) for minute, step in enumerate(steps)]
 
@@ -153,7 +155,8 @@ def test_viewers_see_no_email_address_in_a_tag_or_a_name(server):
     site.send(*(event for n, text in enumerate(HIDDEN + SHOWN) for event in (
         view(f"u{n}", "03-25T10:00", "", "$screen", **{"$screen_name": text}, **{f"utm_{tag}": text for tag in tags}),
         view(f"u{n}", "03-25T10:01", "", text))))
-    expected, lists = {":id": len(HIDDEN)} | dict.fromkeys(SHOWN, 1), ["sources", "mediums", "campaigns", "events", "pages"]
+    expected = {":id": len(HIDDEN)} | dict.fromkeys(SHOWN, 1)
+    lists = ["sources", "mediums", "campaigns", "events", "pages"]
     assert set(rows(site.traffic(), "sources")) == set(HIDDEN + SHOWN)
     if server.has_visits:
         site.approximate()
@@ -166,6 +169,15 @@ def test_viewers_see_no_email_address_in_a_tag_or_a_name(server):
             assert filtered["current"]["visitors"] == visitors
     assert report("traffic", lists=[], filters={"event": {"contains": "ann@"}})["current"]["events"] == 0
     for name in "utm_source", "utm_medium", "$session_campaign", "$first_source":
-        assert {row["value"]: row["persons"] for row in report("trend", event="$screen", breakdown=name)["totals"]} == expected
+        totals = report("trend", event="$screen", breakdown=name)["totals"]
+        assert {row["value"]: row["persons"] for row in totals} == expected
     assert {row["value"] for row in report("trend", event_breakdown=True)["totals"]} == {"$screen", *expected}
     assert report("trend", filters={"utm_campaign": {"contains": "ann@"}})["totals"][0]["events"] == 0
+
+    # A name confirms no guess.
+    for name, events in (HIDDEN[0], 0), (SHOWN[0], 1):
+        for request in {"event": name}, {"events": [name, "other"]}:
+            assert report("trend", **request)["totals"][0]["events"] == events
+        assert sum(step["persons"] for step in report("funnel", steps=[name, "a/b"])["steps"]) == events
+        assert sum(cohort["persons"] for cohort in report("retention", event=name)["cohorts"]) == events
+    assert not any(step["persons"] for step in report("funnel", steps=["a/b", "$screen"])["steps"])
