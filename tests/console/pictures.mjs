@@ -12,7 +12,7 @@ async function take(name, route, height) {
 
 try {
   await server.start();
-  const project = JSON.parse(await server.cli('project', 'create', 'demo', '--name', 'Demo shop', '--enrich', '--json'));
+  const project = JSON.parse(await server.cli('project', 'create', 'demo', '--name', 'Demo shop', '--json'));
   execFileSync('node', ['../../scripts/sample-visits.mjs', `${server.data}/tallyman.sock`, project.capture_token, project.created_at]);
   await server.cli('wait');
   await signIn();
