@@ -8,7 +8,7 @@ ids AS ({{ids}}),
 matches AS (
   SELECT person_id, max(score) AS best
   FROM (
-    SELECT person_id, if(toString(person_id) = lower(needle), 2, score_of(distinct_id)) AS score FROM ids
+    SELECT person_id, if(length(needle) = 36 AND toString(person_id) = lower(needle), 2, score_of(distinct_id)) AS score FROM ids
     UNION ALL
     SELECT person_id, {{score of a profile}} FROM (SELECT person_id, {{details of a profile}} FROM persons))
   WHERE score > 0

@@ -246,6 +246,11 @@ static int keep_slice(void *ctx, struct store *s, struct err *e)
     return r < 0 ? r : late->rows.len != 0 ? STORE_AGAIN : 0;
 }
 
+static bool has_expiring_links(struct script *s)
+{
+    return link_table_send(s, "{{has expiring links}}", nullptr) && script_column(s, "n") != 0;
+}
+
 /* Capture and corrections keep a link for a later event. This finds the events of earlier releases,
  * and those that a restored SQLite does not know. */
 static int keep_late_links(struct job *job, struct late_links *late, struct err *e)
@@ -255,8 +260,8 @@ static int keep_late_links(struct job *job, struct late_links *late, struct err 
 
     s->timeout_ms = SCRIPT_SLOW_MS;
     FOR_EACH_SHARD (s, r == 0 && !s->failed) {
-        if (link_table_send(s, "{{has expiring links}}", nullptr) && script_column(s, "n") != 0 &&
-            link_table_send(s, "{{links of later events}}", nullptr) && s->output.len != 0) {
+        if (has_expiring_links(s) && link_table_send(s, "{{links of later events}}", nullptr) &&
+            s->output.len != 0) {
             late->rows = buf_slice(&s->output);
             r = worker_commit(job->worker, keep_slice, late, e);
         }
@@ -284,6 +289,20 @@ static int has_earlier_backlog(struct link_table *t, struct sqlite3 *db, int64_t
                      " OR EXISTS(SELECT 1 FROM mutation_outbox JOIN mutation_audit USING (revision)"
                      " WHERE kind = 'correction' AND state = 'pending')",
                      SQL_ARGS(SQL_INT(t->next_event_id)), found, e);
+}
+
+/* Every row has just been sent again, and ClickHouse may leave it twice for a long time. That
+ * makes a statement on all links five times as slow. A failure costs no more than that. */
+static void merge_rows(struct script *s)
+{
+    s->timeout_ms = SCRIPT_SLOW_MS;
+    FOR_EACH_SHARD (s, !s->failed && hold_of(s->target, USE_WRITE | USE_SPACE) == HOLD_NONE) {
+        if (has_expiring_links(s)) {
+            link_table_send(s, "{{merge}}", nullptr);
+        }
+    }
+    s->timeout_ms = 0;
+    script_recover(s);
 }
 
 int link_table_settle(struct link_table *t, struct job *job, struct err *e)
@@ -317,7 +336,10 @@ int link_table_settle(struct link_table *t, struct job *job, struct err *e)
         t->next_search_ns = retry_time_ns(t);
         return 0;
     }
-    r = was_settled != 0 ? 0 : worker_commit(job->worker, save_settled, &(bool){true}, e);
+    if (was_settled == 0) {
+        merge_rows(s);
+        r = worker_commit(job->worker, save_settled, &(bool){true}, e);
+    }
     is_settled = r == 0;
     return r;
 }

@@ -39,6 +39,9 @@ EXCHANGE TABLES tallyman.person_ids_v1 AND tallyman.person_ids_v1_next
 -- name: count copies
 SELECT count() AS n FROM system.tables WHERE database = 'tallyman' AND name = 'person_ids_v1_next'
 
+-- name: merge
+OPTIMIZE TABLE tallyman.person_ids_v1 FINAL
+
 -- ---- Links that expire too early ----
 
 -- name: expiring links
