@@ -19,7 +19,8 @@
 
 /* Filling the filter reads every receipt, so it waits until lookups have cost a small share of
  * that. UUIDs in time order all lead to the same cached pages, so a small site goes without a
- * filter for days. Random ones may each wait for the disk, so a few dozen of them suffice. */
+ * filter for days. Random ones may each wait for the disk, so a few dozen of them suffice.
+ * Those among the recent receipts count too, so a site that gets them has its filter at once. */
 constexpr uint64_t KEYS_PER_LOOKUP = 256;
 constexpr uint64_t LOOKUPS_PER_PAGE_READ = 256;
 
@@ -217,6 +218,11 @@ void receipts_tick(struct store *s)
 
 /* ---- opening and closing ---- */
 
+static bool is_in_time_order(const struct uuid *uuid)
+{
+    return uuid->byte[6] >> 4 == 7; /* its version */
+}
+
 static int load_recent(struct store *s, struct err *e)
 {
     struct receipts *rs = &s->receipts;
@@ -233,6 +239,7 @@ static int load_recent(struct store *s, struct err *e)
         } else {
             memcpy(entry.uuid.byte, uuid.ptr, sizeof entry.uuid.byte);
             r = receipt_set_add(&rs->young, rs->seed, &entry, e);
+            rs->lookup_cost += is_in_time_order(&entry.uuid) ? 0 : LOOKUPS_PER_PAGE_READ;
         }
         if (r < 0) {
             sqlite3_reset(st);

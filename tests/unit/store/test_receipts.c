@@ -324,6 +324,17 @@ static void test_the_filter_waits_until_lookups_need_it(void **)
     assert_false(fills_filter(&k, 5000, true));
     assert_true(fills_filter(&k, 12000, true));
     assert_true(fills_filter(&k, 200, false));
+    assert_int_equal(
+        kit_sql(&k,
+                "INSERT INTO receipts_recent VALUES(1, 1, x'00000000000070008000000000000000')"),
+        0);
+    assert_false(fills_filter(&k, 0, true));
+    assert_int_equal(
+        kit_sql(&k,
+                "INSERT INTO receipts_recent VALUES(2, 1, x'00000000000040008000000000000000')"),
+        0);
+    kit_reopen(&k);
+    assert_non_null(k.s->receipts.filter); /* a random one was accepted lately */
     put_many(&k, 0, MANY, ids);
     kit_end(&k);
     free(ids);
