@@ -402,6 +402,9 @@ static int attempt(struct backup *b, const char *data, const char *dir,
         r = backup_prove(b->tree, &b->about, &b->last, &history_continues, &b->part_hashes, &lost,
                          e);
         r = backup_add_remedy(r, &lost, e);
+        if (lost.code != 0 && b->live) {
+            backup_tell_server_of_loss(b);
+        }
     }
     if (r == 0) {
         r = check_files(b, marked, e);

@@ -223,9 +223,12 @@ bool backup_part_matches_hashes(struct backup_part_hashes *hashes, const char *d
 int backup_check_engine(const struct backup *b, struct err *e) MUST_CHECK;
 /* Sets `captured` and `held` from a copy. `external`: its server used an external ClickHouse. */
 void backup_count_events(const char *tree, bool external, struct backup_about *about);
-/* Of a copy, by the checksums of every part. It reads those that do not match `hashes`. If events are lost, *lost gets the error too. */
+/* Of a copy, by the checksums of every part. It reads those that do not match `hashes`. If events
+ * are lost, *lost gets the error too. */
 int backup_prove_parts(const char *tree, struct backup_part_hashes *hashes, struct err *lost,
                        struct err *e) MUST_CHECK;
+/* Has the running server check its parts, so that its status lists what the copy's proof found. */
+void backup_tell_server_of_loss(const struct backup *b);
 /* Returns r unless *lost is set. Then *e says what to do about that loss in the data directory. */
 int backup_add_remedy(int r, const struct err *lost, struct err *e) MUST_CHECK;
 

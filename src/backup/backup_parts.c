@@ -29,6 +29,24 @@ int backup_add_remedy(int r, const struct err *lost, struct err *e)
                : err_set(e, ERR_CORRUPT, "%.120s. No backup was made. " LOSS_REMEDY, lost->text);
 }
 
+/* The backup has failed already, so a failure here only leaves the loss to the daily check. */
+void backup_tell_server_of_loss(const struct backup *b)
+{
+    const struct client_request request = {
+        .path = "/api/v1/engine/check", .post = true, .body = SLICE("{}")};
+    struct client_target target = b->target;
+    struct client *client = nullptr;
+    struct client_answer response = {};
+    struct err ignored;
+
+    target.retry_s = 0;
+    if (client_open(&client, &target, &ignored) == 0) {
+        ignored.code = client_do(client, &request, &response, &ignored);
+    }
+    client_answer_free(&response);
+    client_close(client);
+}
+
 /* 1 if the operator has removed the engine or moved to an external ClickHouse, 0, or an error. */
 static int has_left_engine(const struct backup *b, struct err *e)
 {

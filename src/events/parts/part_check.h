@@ -19,7 +19,7 @@ int part_check(const char *dir, enum part_depth depth, const atomic_bool *cancel
 /* Appends a small file of the engine and a NUL. ERR_NOT_FOUND; ERR_CORRUPT if it is unreadable. */
 int part_read_file(const char *dir, const char *name, struct buf *out, struct err *e) MUST_CHECK;
 
-/* Continues the checksum of a file, from zero. Each piece but the last is a multiple of 2,048 bytes. */
+/* Continues the checksum of a file, from zero. All pieces but the last are multiples of 2 KiB. */
 struct city128 part_hash_add(struct city128 hash, struct slice piece);
 
 struct part_file {

@@ -636,6 +636,7 @@ def test_a_backup_survives_transport_but_not_a_changed_part(site, make_server, w
 
     flip(site.parts()[0])
     assert "is damaged" in site.backup(code=3)
+    assert LOST in site.problems(), "the server learns what the backup has found"
     site.stop()
     site.server = make_server(name="restored")
     site.run("sinks", "resume")
