@@ -2,13 +2,16 @@
 import json
 import pathlib
 import re
+import uuid
 
 import pytest
 from both_engines import EAGER
 from clickhouse_relay import Relay
+from import_kit import line, run
 from mutation_client import TABLE, edit_database
 from person_client import Persons, event
 from real_clickhouse import ROOT
+from reconciliation_kit import check_clean
 from replica_kit import NEEDS_REPLICAS, connect, replicas_fixture  # noqa: F401
 from shard_site import run_verify
 from waiting import wait_for
@@ -115,6 +118,36 @@ def test_session_rows_need_a_quorum_too(make_server, replicas):
     run_verify(client.server, check=0)
     others[0].sync()
     assert others[0].sql("SELECT sum(part_size) FROM tallyman.sessions_v1 WHERE is_state = 0") == "1"
+
+
+@pytest.mark.slow
+def test_an_undo_waits_for_a_dead_replica_before_it_frees_the_uuids(make_server, replicas):
+    def load(name, **expected):
+        lines = "".join(line(name, distinct_id=f"u{n}", uuid=str(uuid.UUID(int=n + 1))) for n in range(10))
+        return run(client.server, client, "-", "--yes", "--retry", "0", input=lines, **expected)
+
+    def events(replica):
+        return replica.sql(f"SELECT event, count() FROM {TABLE} GROUP BY 1 ORDER BY 1").split()
+
+    client = connect(make_server, replicas, env=EAGER)
+    client.capture("live")
+    load("wrong")
+    client.server.settle()
+    replicas.heal()
+    *others, dead = replicas
+    with replicas.fault(dead, "is dead"):
+        replicas.wait_for_balancer()
+        client.call("undo-import", "imports/1/undo", 202, {})
+        wait_for(lambda: all(events(each) == ["live", "1"] for each in others))
+        assert "is still being undone" in load("right", check=1)[1]
+    replicas.heal()
+    wait_for(lambda: client.call("get-import", "imports/1", 200)["state"] == "undone")
+    assert [events(each) for each in replicas] == [["live", "1"]] * 3
+    assert load("right")[0] == (10, 0, 0)
+    check_clean(client)
+    run_verify(client.server, check=0)
+    replicas.heal()
+    assert [events(each) for each in replicas] == [["live", "1", "right", "10"]] * 3
 
 
 def test_a_part_without_a_quorum_recovers_its_events_as_the_manual_says(make_server, replicas):

@@ -5,6 +5,7 @@ import shutil
 import ssl
 import subprocess
 import threading
+import uuid
 
 import pytest
 from both_engines import EAGER
@@ -13,6 +14,7 @@ from cold_tier import DISKS, TABLE, cold_flags, insert_old
 from conftest import tallyman
 from engine_world import Engine
 from export_client import ENV, Export, server_flags
+from import_kit import line, run
 from live_files import live_paths
 from mutation_client import MONTH_START_MS, Client, edit_database
 from real_minio import S3Relay, credentials_file
@@ -213,6 +215,35 @@ def test_an_event_retention_reaches_cold_parts(site):
     site.verify_query_table()
     assert [row["uuid"] for row in site.rows("uuid", TABLE)] == [site.recent]
     assert site.sql(f"SELECT count(), any(_disk_name) FROM {TABLE} WHERE project = 'other'") == "5\tcold"
+    assert "engine_events_lost" not in site.server.log_path.read_text()
+
+
+@pytest.mark.slow
+def test_the_undo_of_an_import_reaches_cold_parts(site):
+    def load(name):
+        lines = "".join(line(name, uuid=str(uuid.UUID(int=n + 1))) for n in range(10))
+        return run(site.server, site, "-", "--yes", input=lines)[0]
+
+    def disks(name):
+        return site.sql(f"SELECT count(), groupUniqArray(_disk_name) FROM {TABLE} WHERE event = '{name}'")
+
+    with site.paused():
+        assert load("wrong") == (10, 0, 0)
+        site.server.stop()
+        edit_database(site.server, f"UPDATE events SET checksum = NULL, received_ms = {MONTH_START_MS};"
+                                   f"UPDATE import_ranges SET first_ms = {MONTH_START_MS}, last_ms = {MONTH_START_MS}")
+        site.start()
+    wait_for(lambda: site.server.get("/api/v1/status", unix=True).json["engine"]["state"] == "running")
+    site.settle()
+    site.wait_cold()
+    assert disks("wrong") == "10\t['cold']"
+    site.server.cli("import", "undo", site.name, "1", "--yes", check=0)
+    assert disks("wrong") == "0\t[]" and site.query() == site.expected
+    assert load("right") == (10, 0, 0)
+    site.server.settle()
+    site.verify_query_table()
+    site.server.cli("engine", "check", check=0)
+    assert (site.count("events"), site.count("events WHERE event = 'right'")) == (2013, 10)
     assert "engine_events_lost" not in site.server.log_path.read_text()
 
 

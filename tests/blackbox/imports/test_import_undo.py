@@ -20,6 +20,8 @@ from webhook_kit import Hook, receiver, start  # noqa: F401
 pytestmark = pytest.mark.costly
 AT = "2024-01-31T00:00:00Z"
 SLOW = [pytest.param(name, marks=pytest.mark.slow) for name in ("shards", "replicas")]
+SAVE_ROWS = f"CREATE TABLE tallyman.before ENGINE = Memory AS SELECT * FROM {TABLE}"
+RETURN_ROWS = f"INSERT INTO {TABLE} SELECT * FROM tallyman.before"
 
 
 def orders(numbers, amount=1, name="order"):
@@ -215,17 +217,17 @@ def test_rows_that_return_are_deleted_again_and_hide_no_loss(make_server, clickh
     site.deliver([event("ann", "live")])
     load(site, orders(range(10), 100))
     site.server.settle()
-    clickhouse.sql(f"CREATE TABLE tallyman.before ENGINE = Memory AS SELECT * FROM {TABLE}")
+    clickhouse.sql(SAVE_ROWS)
     undo(site)
     load(site, orders(range(10)))
     assert amounts(site) == {"live": 1, "order1": 10}
-    clickhouse.sql(f"INSERT INTO {TABLE} SELECT * FROM tallyman.before")
+    clickhouse.sql(RETURN_ROWS)
     assert amounts(site) == {"live": 1, "order1": 10}
     check_clean(site)
 
     with site.paused():  # as a restore of ClickHouse would, this leaves the count as it was
         clickhouse.sql(f"TRUNCATE TABLE {TABLE}")
-        clickhouse.sql(f"INSERT INTO {TABLE} SELECT * FROM tallyman.before")
+        clickhouse.sql(RETURN_ROWS)
     check_loss(site, "lacks 10 of the events")
     assert load(site, orders(range(10))) == (10, 0, 0)
     assert amounts(site) == {"live": 1, "order1": 10}
@@ -244,15 +246,49 @@ def load_correct_and_undo(site, save):
     assert amounts(site) == {"order1": 3}
 
 
-def test_a_corrected_row_that_returns_does_not_displace_the_new_import():
-    with serving("external", "--query-table", "on") as server:
+def count_copies(server):
+    return sum(map(int, column(server, f"SELECT uniqExact(uuid, received_at) FROM {TABLE}")))
+
+
+@pytest.mark.parametrize("engine", ["external", pytest.param("shards", marks=pytest.mark.slow)])
+def test_a_corrected_row_that_returns_does_not_displace_the_new_import(engine):
+    with serving(engine, "--query-table", "on") as server:
         site = Site(server)
-        load_correct_and_undo(site, lambda: server.sql(
-            f"CREATE TABLE tallyman.before ENGINE = Memory AS SELECT * FROM {TABLE}"))
-        server.sql(f"INSERT INTO {TABLE} SELECT * FROM tallyman.before")
-        site.capture("live", properties={"amount": 1})  # wakes the search for second copies
-        wait_for(lambda: column(server, f"SELECT uniqExact(uuid, received_at) FROM {TABLE}") == ["4"])
-        assert amounts(site) == {"order1": 3, "live1": 1}
+        load_correct_and_undo(site, lambda: column(server, SAVE_ROWS))
+        column(server, RETURN_ROWS)
+        for user in "u0", "u1", "u2":  # these wake the search for second copies, on each shard that has some
+            site.capture("live", distinct_id=user, properties={"amount": 1})
+        server.settle()
+        wait_for(lambda: count_copies(server) == 6)
+        assert amounts(site) == {"order1": 3, "live1": 3}
+        check_clean(site)
+
+
+@pytest.mark.slow
+def test_a_row_that_returns_on_another_shard_does_not_displace_the_new_import(workdir):
+    """A restored server compares the shards, and keeps the copy that was accepted first. That is the wrong one here."""
+    def homes():
+        return [set(shard.sql(f"SELECT uuid FROM {TABLE}").split()) for shard in server.clickhouse]
+
+    with serving("shards", "--query-table", "on") as server:
+        site = Site(server)
+        server.cli("backup", workdir / "backup", check=0)
+        restore(server, workdir / "backup")
+        load(site, orders(range(24), 100).replace(",u", ",wrong"))
+        server.settle()
+        column(server, SAVE_ROWS)
+        wrong = homes()
+        undo(site)
+        load(site, orders(range(24)))
+        server.settle()
+        assert wrong[0] & homes()[1] and wrong[1] & homes()[0] and wrong[0] & homes()[0]
+
+        assert server.stop() == 0
+        column(server, RETURN_ROWS)
+        edit_database(server, "DELETE FROM meta WHERE name = 'shards_compared'")  # as if it had not got there yet
+        server.start()
+        wait_for(lambda: rows_of(server, "SELECT 1 FROM meta WHERE name = 'shards_compared'"))
+        assert amounts(site) == {"order1": 24} and count_copies(server) == 24
         check_clean(site)
 
 
