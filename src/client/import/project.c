@@ -13,7 +13,7 @@
 #include "term/output.h"
 #include "json/field.h"
 
-#define BRIEF_S 10
+#define BRIEF_S 15 /* more than the default query_time_ms, so that the server's refusal arrives */
 
 constexpr int64_t US_PER_S = 1000000;
 constexpr int64_t DAY_US = 86400 * US_PER_S;
@@ -22,6 +22,8 @@ constexpr int64_t MONTH_US = 35 * DAY_US;
 constexpr int64_t ALL_TIME_US = 340 * 365 * DAY_US;
 /* A rare event's last live occurrence can be days before a row. */
 constexpr int64_t LOOKS_BACK_US = 7 * DAY_US;
+/* A request that exceeds the server's limits is repeated in such pieces. */
+constexpr int64_t PIECE_US = 4 * DAY_US;
 
 static void note_failure(struct import_project *p, const char *topic,
                          const struct client_answer *response, const struct err *e)
@@ -130,13 +132,27 @@ static int compare_names(const void *a, const void *b)
     return memcmp(a, b, sizeof(struct name_hash));
 }
 
-static int read_periods(struct import_project *p, struct slice response, struct err *e)
+static struct import_period *find_period(const struct buf *periods, size_t count,
+                                         const struct name_hash *name)
+{
+    return count == 0
+               ? nullptr
+               : bsearch(name, periods->ptr, count, sizeof(struct import_period), compare_names);
+}
+
+static size_t count_periods(const struct buf *periods)
+{
+    return periods->len / sizeof(struct import_period);
+}
+
+/* Extends each name's period by that of the response. Returns how many it has, or an error. */
+static int add_periods(struct buf *periods, struct slice response, struct err *e)
 {
     struct json_iter it = elements(response, "events");
-    struct buf *periods = &p->periods;
+    size_t sorted = count_periods(periods);
+    int count = 0;
 
-    buf_clear(periods);
-    for (struct slice row, accepted; json_next_element(&it, &row);) {
+    for (struct slice row, accepted; json_next_element(&it, &row); count++) {
         struct import_period period = {};
 
         (void)json_member_text(row, SLICE("name_hash"), period.name.text, sizeof period.name.text);
@@ -144,13 +160,19 @@ static int read_periods(struct import_project *p, struct slice response, struct 
         (void)times_parse(json_raw_or_empty(row, "ends_at"), &period.last_us);
         period.is_accepted =
             json_member(row, SLICE("accepted"), &accepted) && slice_eq(accepted, SLICE("true"));
-        buf_put(periods, &period, sizeof period);
+        struct import_period *known = find_period(periods, sorted, &period.name);
+        if (known == nullptr) {
+            buf_put(periods, &period, sizeof period);
+        } else {
+            known->first_us = MIN(known->first_us, period.first_us);
+            known->last_us = MAX(known->last_us, period.last_us);
+            known->is_accepted |= period.is_accepted;
+        }
     }
     if (periods->len > 0) {
-        qsort(periods->ptr, periods->len / sizeof(struct import_period),
-              sizeof(struct import_period), compare_names);
+        qsort(periods->ptr, count_periods(periods), sizeof(struct import_period), compare_names);
     }
-    return periods->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
+    return periods->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : count;
 }
 
 static void put_time(struct buf *query, const char *name, int64_t us)
@@ -163,29 +185,102 @@ static void put_time(struct buf *query, const char *name, int64_t us)
     }
 }
 
-/* If the request is optional, a failure leaves the periods as they were. */
-static void cover(struct import_project *p, int64_t since_us, int64_t until_us, bool is_optional)
-{
-    struct client_answer response = {};
-    struct buf query = {};
-    struct err e = {};
+struct search {
+    struct import_project *project;
+    bool is_optional;
+    struct client_answer response; /* the latest */
+    struct err e;
+};
 
+static int request_periods(struct search *s, struct import_span span)
+{
+    const struct import_project *p = s->project;
+    struct buf query = {};
+
+    client_answer_free(&s->response);
+    s->response = (struct client_answer){};
     net_put_query(&query, "source", slice_cstr(p->source));
-    put_time(&query, "since", since_us - LOOKS_BACK_US);
-    put_time(&query, "until", until_us + DAY_US);
+    put_time(&query, "since", span.since_us);
+    put_time(&query, "until", span.until_us);
     buf_put_char(&query, '\0');
     const struct client_request request = {.path = "/import/live-events", .query = query.ptr};
-    int r = query.failed ? err_set(&e, ERR_NO_MEMORY, "out of memory")
-                         : fetch(p, request, p->only_warns || is_optional, &response, &e);
-    r = r != 0 ? r : read_periods(p, buf_slice(&response.body), &e);
-    if (r == 0) {
-        p->covered.since_us = since_us;
-        p->covered.until_us = until_us;
-    } else if (!is_optional || r == ERR_NO_MEMORY) {
-        note_failure(p, "live events", &response, &e);
-    }
-    client_answer_free(&response);
+    int r = query.failed ? err_set(&s->e, ERR_NO_MEMORY, "out of memory")
+                         : fetch(p, request, p->only_warns || s->is_optional, &s->response, &s->e);
     buf_free(&query);
+    return r;
+}
+
+static bool asked_too_much(const struct search *s)
+{
+    return client_answer_is(&s->response, 422, "query_limit");
+}
+
+static int read_at_once(struct search *s, struct import_span wanted)
+{
+    struct import_project *p = s->project;
+    int r = request_periods(s, wanted);
+
+    if (r != 0) {
+        return r;
+    }
+    buf_clear(&p->periods);
+    p->read = wanted;
+    return MIN(add_periods(&p->periods, buf_slice(&s->response.body), &s->e), 0);
+}
+
+/* Reads what is missing on either side. Pieces grow over the years that have no events. */
+static int read_in_pieces(struct search *s, struct import_span wanted)
+{
+    struct import_project *p = s->project;
+    struct import_span *read = &p->read;
+
+    if (read->since_us == read->until_us) {
+        *read = (struct import_span){wanted.until_us, wanted.until_us};
+    }
+    while (wanted.since_us < read->since_us || read->until_us < wanted.until_us) {
+        struct import_span piece = {MAX(read->since_us - p->piece_us, wanted.since_us),
+                                    read->since_us};
+        if (wanted.since_us >= read->since_us) {
+            piece = (struct import_span){read->until_us,
+                                         MIN(read->until_us + p->piece_us, wanted.until_us)};
+        }
+        int64_t length_us = piece.until_us - piece.since_us;
+        int r = request_periods(s, piece);
+        if (asked_too_much(s) && length_us > PIECE_US) {
+            p->piece_us = PIECE_US;
+            continue;
+        }
+        r = r != 0 ? r : add_periods(&p->periods, buf_slice(&s->response.body), &s->e);
+        if (r < 0) {
+            return r;
+        }
+        read->since_us = MIN(read->since_us, piece.since_us);
+        read->until_us = MAX(read->until_us, piece.until_us);
+        p->piece_us = r == 0 ? MAX(4 * length_us, PIECE_US) : PIECE_US;
+    }
+    return 0;
+}
+
+/* Makes the periods serve the rows between these times. One request gives the best answer, because
+ * it also finds an accepted overlap between two distant live events. So pieces are only for a
+ * project that is too large for it. An optional search that fails keeps what was known. */
+static void cover(struct import_project *p, int64_t since_us, int64_t until_us, bool is_optional)
+{
+    const struct import_span wanted = {MAX(since_us - LOOKS_BACK_US, -ALL_TIME_US),
+                                       MIN(until_us + DAY_US, ALL_TIME_US)};
+    struct search s = {.project = p, .is_optional = is_optional};
+    int r = p->piece_us == 0 ? read_at_once(&s, wanted) : 0;
+
+    if (asked_too_much(&s)) {
+        p->piece_us = PIECE_US;
+    }
+    r = p->piece_us == 0 ? r : read_in_pieces(&s, wanted);
+    if (r == 0) {
+        p->covered = (struct import_span){since_us, until_us};
+    } else if (!is_optional || r == ERR_NO_MEMORY) {
+        note_failure(p, "live events", &s.response, &s.e);
+    }
+    client_answer_free(&s.response);
 }
 
 /* Each step covers at least four times as much as the last, so a long file needs few requests. */
@@ -210,12 +305,11 @@ static const struct import_period *find_overlap(const struct import_project *p, 
     const struct import_period *live = p->life.last_us != 0 ? &p->life : nullptr;
 
     if (!p->cannot_query) {
-        if (p->failed || p->periods.len == 0) {
+        if (p->failed) {
             return nullptr;
         }
         const struct name_hash hash = name_hash_of(name);
-        live = bsearch(&hash, p->periods.ptr, p->periods.len / sizeof *live, sizeof *live,
-                       compare_names);
+        live = find_period(&p->periods, count_periods(&p->periods), &hash);
     }
     bool overlaps = live != nullptr && time_us / US_PER_S >= live->first_us / US_PER_S &&
                     time_us / US_PER_S <= live->last_us / US_PER_S;
@@ -223,7 +317,7 @@ static const struct import_period *find_overlap(const struct import_project *p, 
 }
 
 /* The import that accepted the overlap can be a month old or more, and the live period's start is
- * at any distance. On a large project the request for all time may fail, which changes nothing. */
+ * at any distance. */
 const struct import_period *import_project_overlap(struct import_project *p, struct slice name,
                                                    int64_t time_us)
 {

@@ -20,6 +20,10 @@ struct import_period {
     bool is_accepted; /* the import's source has events of this name in it */
 };
 
+struct import_span {
+    int64_t since_us, until_us;
+};
+
 /* Set the first five fields and zero the others. The strings are borrowed. */
 struct import_project {
     struct client_target target;
@@ -28,12 +32,12 @@ struct import_project {
     bool only_warns;    /* so each request is brief and made once */
     bool asks_again;    /* about an overlap that `source` has accepted */
     char timezone[65];
-    struct buf webhooks; /* of struct import_webhook */
-    struct buf periods;  /* of struct import_period, sorted by name */
-    struct {
-        int64_t since_us, until_us;
-    } covered;                 /* `periods` serves the rows between these times */
-    unsigned widenings;        /* of `covered`, in search of an accepted overlap */
+    struct buf webhooks;        /* of struct import_webhook */
+    struct buf periods;         /* of struct import_period, sorted by name */
+    struct import_span covered; /* `periods` serves the rows between these times */
+    struct import_span read;    /* and has the live events between these */
+    int64_t piece_us;   /* of the next request; 0 until one has exceeded the server's limits */
+    unsigned widenings; /* of `covered`, in search of an accepted overlap */
     struct import_period life; /* since the project was created, for any name */
     char unchecked[400];       /* which checks are left out, and why; or empty */
     struct err refusal;        /* why the server refuses the key or the project, if it does */

@@ -1,12 +1,17 @@
 """tallyman import stores nothing if it would have to guess, and needs no option otherwise."""
+import contextlib
+import datetime as dt
 import gzip
+import http.server
 import json
 import os
 import re
 import resource
 import signal
 import subprocess
+import threading
 import time
+import urllib.parse
 import uuid
 
 import pytest
@@ -334,6 +339,57 @@ def test_rows_in_any_order_and_of_any_year_are_checked(client, load_file):
         messages = load_file(HEADER + "".join(orders(1, at) for at in ordered), check=2)[1]
         assert f"export:{ordered.index(times[3]) + 2}: the import overlaps" in messages
         assert f"--before {rfc3339(now - 600)[:19]}Z" in messages
+
+
+@contextlib.contextmanager
+def with_a_time_limit(server, days_max):
+    """A proxy that refuses to read more days of January 2024 than this, as a large project would. Yields its URL."""
+    def busy_days(query):
+        since, until = (dt.date.fromisoformat(query.get(name, default)[:10])
+                        for name, default in (("since", "1900-01-01"), ("until", "2299-01-01")))
+        return (min(until, dt.date(2024, 2, 1)) - max(since, dt.date(2024, 1, 1))).days
+
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            url, status, body = urllib.parse.urlsplit(self.path), 422, b'{"error":"query_limit","message":"too long"}'
+            if "live-events" not in url.path or busy_days(dict(urllib.parse.parse_qsl(url.query))) <= days_max:
+                content = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                response = server.request(self.command, self.path, content or None, dict(self.headers), unix=True)
+                status, body = response.status, response.body
+            self.send_response(status)
+            self.send_header("Content-Length", len(body))
+            self.end_headers()
+            self.wfile.write(body)
+
+        do_POST = do_GET
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Handler) as proxy:
+        threading.Thread(target=proxy.serve_forever, args=[0.05]).start()
+        try:
+            yield f"http://127.0.0.1:{proxy.server_port}"
+        finally:
+            proxy.shutdown()
+
+
+@pytest.mark.costly
+def test_a_period_that_exceeds_the_servers_limits_is_checked_in_pieces(client, load_file, workdir):
+    def limited(days_max, *days, name="order"):
+        (workdir / "rows").write_text(HEADER + "".join(f"{name},ann,{day}T12:00:00Z,,\n" for day in days))
+        with with_a_time_limit(client.server, days_max) as url:
+            result = tallyman("import", client.name, workdir / "rows", "--url", url)
+        client.settle()
+        return result.returncode, result.stderr
+
+    load_file(HEADER + "".join(f"order,bo,2024-01-{day:02}T00:00:00Z,,\n" for day in range(1, 31)), "--source", "shop")
+    client.settle()
+    code, messages = limited(5, "2024-01-28", "2023-06-01")
+    assert code == 2 and "overlaps" in messages and "--before 2024-01-01T00:00:00Z" in messages
+    assert limited(5, "2023-12-31", "2024-02-01")[0] == 0
+    code, messages = limited(1, "2024-01-28", name="visit")
+    assert code == 1 and "could not be checked" in messages and "too long" in messages
+    load_file(HEADER + orders(1, "2024-01-02T00:00:00Z"), "--yes")
+    client.settle()
+    assert limited(5, "2024-01-28")[0] == 0, "the overlap was accepted in another piece"
 
 
 def test_a_name_that_is_no_longer_sent_live_overlaps_only_until_a_day_after_its_last_event(client, load_file):
