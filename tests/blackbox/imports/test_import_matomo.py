@@ -21,7 +21,7 @@ PAGES = ["/", "/", "/pricing", "/docs/install", "/über-uns", "/a b", f"/reset?t
          "/index.php?cat=3&p=7", f"/?p={SECRET}", "/pricing?p=2"]
 NAMED = {"/?p=12", "/index.php?cat=3&p=7"}
 # A link's tags, and the source that the site script would send.
-TAGS = {"mtm_campaign=spring&mtm_source=news&mtm_medium=email": "news", "ref=producthunt": "producthunt",
+TAGS = {"mtm_campaign=spring&mtm_source=b%C3%BCcher+%26%20co&mtm_medium=paid+mail": "bücher & co", "ref=producthunt": "producthunt",
         f"ref={SECRET}": None}
 REFERRERS = ["", "", f"https://www.google.com/search?q={SECRET}", "https://news.example/a", "https://t.co/x"]
 AGENTS = {
@@ -34,7 +34,10 @@ AGENTS = {
     "Mozilla/5.0 (Macintosh; Intel Mac OS X 10.15; rv:121.0) Gecko/20100101 Firefox/121.0": ("Firefox", "Mac OS X")}
 DEVICES = {"desktop": "Desktop", "smartphone": "Mobile", "tablet": "Tablet"}
 ACTIONS = [{"e_c": "Shop", "e_a": "Add to cart", "e_n": "Tea", "e_v": 1.25}, {"e_c": "Help", "e_a": 'Q&A "ü"'},
-           {"link": f"https://partner.example/offer?id={SECRET}"}, {"download": "https://shop.example/a.pdf"},
+           {"link": f"https://partner.example/offer?id={SECRET}"},
+           {"download": f"https://shop.example/a.pdf?sig={SECRET}"},
+           {"download": f"https://shop.example/?download_file={SECRET}"},
+           {"e_c": "Form", "e_a": "Sent?", "e_n": f"https://shop.example/?token={SECRET}"},
            {"search": SECRET}]
 
 
@@ -99,7 +102,7 @@ def test_the_reports_agree_with_matomos_own(make_server, workdir):
     views = by_label(report["pages"], "count", lambda row: row["value"].partition("?")[0])
     assert views == by_label(pages, "nb_hits", lambda row: urllib.parse.quote(urllib.parse.urlsplit(row["url"]).path))
     assert {page for page in visitors("pages") if "?" in page} == NAMED
-    assert visitors("sources").keys() == set(TAGS.values()) - {None} and visitors("mediums").keys() == {"email"}
+    assert visitors("sources").keys() == set(TAGS.values()) - {None} and visitors("mediums").keys() == {"paid mail"}
     assert visitors("countries") == by_label(countries, "nb_uniq_visitors", lambda row: row["code"].upper())
     assert visitors("devices") == +by_label([row for row in devices if row["nb_visits"]], "nb_uniq_visitors",
                                             lambda row: DEVICES[row["segment"].partition("==")[2]])
@@ -109,4 +112,7 @@ def test_the_reports_agree_with_matomos_own(make_server, workdir):
     assert visitors("browsers").keys() == {browser for browser, _ in AGENTS.values()}
     assert visitors("operating_systems").keys() == {system for _, system in AGENTS.values()}
     stored = {row["value"]: row["count"] for row in report["events"]}
-    assert {name: stored[name] for name in ("Add to cart", 'Q&A "ü"')} == by_label(events, "nb_events")
+    assert {name: stored[name] for name in ("Add to cart", 'Q&A "ü"', "Sent?")} == by_label(events, "nb_events")
+    report = site.call("get-traffic", "traffic", 200, {"from": DAY, "to": DAY, "lists": ["outbound_links", "downloads"]})
+    assert visitors("downloads").keys() == {"/a.pdf"}, "as the site script sends it"
+    assert visitors("outbound_links").keys() == {"https://partner.example/offer"}
