@@ -216,8 +216,9 @@ void command_put_operands(struct buf *b, const struct command *c)
         struct command_words w = command_words_of(c->op);
 
         buf_printf(b, "; %s must be a number", command_upper_name(not_number, name));
-        if (count == 1) {
-            buf_printf(b, ", as `tallyman %s list` prints it", w.verb);
+        if (count == 1) { /* a command can also send an operation that has none of its own */
+            buf_printf(b, ", as `tallyman %s list` prints it",
+                       w.verb[0] != '\0' ? w.verb : c->target.verb);
         }
     }
 }

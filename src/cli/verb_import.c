@@ -185,7 +185,7 @@ static int import_files(struct run *run, const struct args *args)
                      finished || run->dry_run ? "" : "; running it again creates no duplicates");
         return EXIT_FAILED;
     }
-    if (run->totals.imported == 0 && run->totals.duplicates > 0) {
+    if (run->totals.imported == 0 && run->totals.duplicates > 0 && run->totals.invalid == 0) {
         output_error(VERB, "nothing was new; deleted events and changed rows with the same ID also "
                            "count as duplicates. To replace them, see " UNDO_PAGE);
     }

@@ -153,6 +153,7 @@ def test_the_command_says_that_persons_stay_and_needs_the_right_to_edit(make_ser
     for scope in "events:write", "events:read", "project:manage":
         site.call("undo-import", path + "/undo", 403, {}, site.key(scope))
     site.call("list-imports", "imports", 403, key=site.key("events:write"))
+    assert "as `tallyman import list` prints it" in site.server.cli("import", "undo", site.name, "a.csv").stderr
     assert listed["changed_persons"] and "also changed persons, which stay" in undo(site).stderr
     site.call("undo-import", path + "/undo", 202, {}, site.key("events:edit"))
     assert site.call("get-import", path, 200)["undone_by"] == "socket"
