@@ -9,6 +9,7 @@
 #include "events/clickhouse/reconcile_request.h"
 #include "events/table/query_table_internal.h"
 #include "events/table/sessions/session_table.h"
+#include "events/table/sessions/working_set.h"
 #include "events/table/visits/visit_table.h"
 #include "jobs/jobs.h"
 #include "jobs/senders.h"
@@ -94,7 +95,7 @@ static int clear_clickhouse(struct task *t, struct err *e)
     if (r == 0) {
         visit_table_invalidate(slice_cstr(t->undo.project_name));
     }
-    return r;
+    return r != 0 ? r : working_set_drop(t->job->clickhouse, t->undo.project_name, e);
 }
 
 static int run_step(struct task *t, struct err *e)

@@ -18,6 +18,7 @@
 #include "events/reconcile/reconcile.h"
 #include "events/shards/shard_job.h"
 #include "events/table/query_table.h"
+#include "events/table/sessions/working_set.h"
 #include "os/os.h"
 #include "pipeline/watch.h"
 #include "store/mutations/user_erasure.h"
@@ -45,6 +46,7 @@ static int keep_tables(struct job *job, struct err *e)
     int r = query_table_step(job, e);
 
     visit_table_tend(job->clickhouse);
+    working_set_tend(job->clickhouse);
     return r;
 }
 

@@ -14,6 +14,7 @@
 #include "events/clickhouse/readers/readers.h"
 #include "events/persons/link_table.h"
 #include "events/schema/persons_schema.h"
+#include "events/table/sessions/working_set.h"
 #include "events/table/visits/visit_table.h"
 #include "files/delivery/project_files.h"
 #include "files/ingest/artifact.h"
@@ -230,6 +231,7 @@ static int delete_rows(struct task *t, const struct buf *condition, struct err *
                                       .ctx = t,
                                       .needs_processes = true};
     int r = deleter_run(t->job, &deletion, e);
+    r = r != 0 ? r : working_set_drop(t->job->clickhouse, d->name, e);
     return r != 0 ? r : visit_table_drop_project(t->job->clickhouse, d->name, e);
 }
 

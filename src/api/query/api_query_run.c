@@ -465,7 +465,8 @@ static struct slice kind_of_report(const struct report_plan *plan)
 static void ask(struct manage_query *q, struct net *net)
 {
     const struct manage_query_options *limits = &q->m->query;
-    struct limit_text text[4];
+    struct limit_text text[5];
+    uint64_t set = q->plan != nullptr ? q->plan->working_set : 0;
     const struct net_header headers[] = {
         {ENGINE_PROJECT_HEADER, slice_cstr(q->project)},
         {ENGINE_TIME_HEADER, limit_text(&text[0], manage_query_time_ms(q))},
@@ -473,7 +474,8 @@ static void ask(struct manage_query *q, struct net *net)
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
         {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
         {ENGINE_REPORT_HEADER, kind_of_report(q->plan)},
-        {"Content-Type", SLICE("text/plain; charset=utf-8")}};
+        {"Content-Type", SLICE("text/plain; charset=utf-8")},
+        {ENGINE_SET_HEADER, limit_text(&text[4], set)}}; /* the last, to be left out for 0 */
     struct net_answer answer = {0};
     struct buf settings = {0};
     struct err e = {0};
@@ -486,7 +488,7 @@ static void ask(struct manage_query *q, struct net *net)
                               .post = true,
                               .body = buf_slice(&q->sql),
                               .headers = headers,
-                              .header_count = sizeof headers / sizeof *headers,
+                              .header_count = sizeof headers / sizeof *headers - (set == 0),
                               .total_ms = (unsigned)manage_query_time_ms(q) + QUERY_GRACE_MS,
                               .answer_bytes_max = ERROR_BYTES_MAX,
                               .sink = take_bytes,

@@ -1,7 +1,8 @@
 /* How a report runs: first_plan chooses a source and a sample, and next_plan what to try after a
  * failure. The statement on the events gives the same result as that on the session table, and is
  * run after any failure but a limit. That on the table of visits is approximate, and any failure
- * there leads to the exact report. */
+ * there leads to the exact report. A working set stands in for the session table, and a failure on
+ * it leads to that table. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -9,8 +10,11 @@
 #include "base/log.h"
 #include "events/clickhouse/script.h"
 #include "events/engine/library.h"
+#include "events/persons/link_table.h"
 #include "events/schema/views.h"
+#include "events/schema/working_schema.h"
 #include "events/table/sessions/session_table.h"
+#include "events/table/sessions/working_set.h"
 #include "events/table/visits/visit_table.h"
 #include "os/os.h"
 #include "os/tzdata.h"
@@ -23,6 +27,7 @@
 #define RETRY_SHARE       8u      /* times smaller, if the limit is met after all */
 #define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
 #define SHARE_MAX         4096u
+#define MANY_IN_MEMORY    50000u /* parts of a working set, from which the longer statement pays */
 
 /* The same for the table of visits, in rows. */
 #define VISITS_MAX         1200000u
@@ -31,6 +36,18 @@
 
 #define MAY_BE_SAMPLED \
     "(sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}"
+
+/* Exclusions move the pauses, so a report with `kept` parts must find them itself. */
+static unsigned choose_variant(const struct query_report *report, const struct report_plan *plan,
+                               const struct session_source *source, struct slice kept)
+{
+    if (plan->working_set != 0 && kept.len == 0 && report->variants[REPORT_RESOLVED].len != 0) {
+        return REPORT_RESOLVED | (source->stored >= MANY_IN_MEMORY ? REPORT_MANY_PARTS : 0);
+    }
+    /* A sample would scan the whole period at each further mention of its parts. */
+    return (!plan->is_small && plan->share <= 1 ? REPORT_MANY_PARTS : 0) |
+           (source->views_have_ids ? REPORT_NO_PAUSES : 0);
+}
 
 void query_report_put(struct buf *sql, const struct query_report *report,
                       const struct report_plan *plan, const struct session_source *source)
@@ -41,6 +58,7 @@ void query_report_put(struct buf *sql, const struct query_report *report,
     bool on_events = source == NULL && report->on_events.len != 0;
     struct slice kept =
         source != NULL && source->reads_table ? report->kept_parts : report->kept_events;
+    unsigned variant = source != nullptr ? choose_variant(report, plan, source, kept) : 0;
     struct buf columns = {0};
     char share[16], period[128];
     /* A view is quicker to plan below a long statement. */
@@ -75,6 +93,7 @@ void query_report_put(struct buf *sql, const struct query_report *report,
     buf_put_slice(sql, report->period);
     if (!on_events || report->joins_parts) {
         derived_put_columns(&columns, report->columns, kept);
+        buf_put_cstr(&columns, (variant & REPORT_RESOLVED) != 0 ? ", linked, opened" : "");
         buf_put_cstr(sql, kept.len != 0 ? "all_parts AS (" : "parts AS (");
         if (sampled && !source_samples) {
             sql_expand(sql, "SELECT * FROM ({{source}})\nWHERE " MAY_BE_SAMPLED, &scope);
@@ -84,11 +103,8 @@ void query_report_put(struct buf *sql, const struct query_report *report,
         buf_put_cstr(sql, "),\n");
         buf_put_slice(sql, kept);
     }
-    /* A sample would scan the whole period at each further mention of its parts. */
-    unsigned variant = !plan->is_small && !sampled ? REPORT_MANY_PARTS : 0;
     if (source != NULL && report->variants[variant].len != 0) {
-        buf_put_slice(sql,
-                      report->variants[variant | (source->views_have_ids ? REPORT_NO_PAUSES : 0)]);
+        buf_put_slice(sql, report->variants[variant]);
     } else {
         buf_put_slice(sql, on_events ? report->on_events : report->on_parts);
     }
@@ -140,13 +156,37 @@ struct sources {
     struct session_source parts;
     struct visit_source visits;
     unsigned visit_runs;
+    bool asked_for_set;
 };
+
+/* Returns the number of the working set that *parts now reads, or 0. */
+static uint64_t read_working_set(const struct manage_query *q, const struct session_period *period,
+                                 struct session_source *parts)
+{
+    /* The other reports take less time than a build. */
+    const struct working_request request = {.period = *period,
+                                            .columns = q->report->columns,
+                                            .may_build = q->report->variants[0].len != 0,
+                                            .has_dated_links = link_table_is_settled()};
+    struct working_source set = working_set_read(manage_query_table(q), &request, &q->m->cancel);
+
+    if (set.number != 0) {
+        *parts = (struct session_source){
+            .reads_table = true, .stored = set.rows, .earliest_day = set.earliest_day};
+        buf_put_cstr(&parts->sql,
+                     "SELECT {{part columns}} FROM " WORKING_VIEW " WHERE 1{{and is wanted}}");
+        buf_put_char(&parts->sql, '\0');
+    }
+    return parts->sql.failed ? 0 : set.number;
+}
 
 static struct report_plan exact_plan(const struct manage_query *q, struct sources *sources)
 {
     const struct query_report *report = q->report;
     struct session_source *parts = &sources->parts;
+    uint64_t set = 0;
 
+    buf_clear(&sources->matches);
     buf_put_slice(&sources->matches, report->matches);
     const struct session_period period = {
         .project = q->project,
@@ -155,8 +195,16 @@ static struct report_plan exact_plan(const struct manage_query *q, struct source
         .matches = report->exact || sources->matches.len == 0 ? NULL : &sources->matches,
         .checks_views = report->variants[0].len != 0,
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
-    session_table_read(manage_query_table(q), &period, &q->m->cancel, parts);
+    if (report->on_parts.len != 0 && !sources->asked_for_set) {
+        sources->asked_for_set = true;
+        set = read_working_set(q, &period, parts);
+    }
+    if (set == 0) {
+        buf_free(&parts->sql);
+        session_table_read(manage_query_table(q), &period, &q->m->cancel, parts);
+    }
     return (struct report_plan){.source = choose_source(report, parts),
+                                .working_set = set,
                                 .earliest_day = parts->earliest_day,
                                 .share = choose_share(parts, period.events_max * parts->threads),
                                 .uses_system_zone = system_has_newer_zone(q),
@@ -284,6 +332,19 @@ static bool next_plan(struct manage_query *q, struct sources *sources)
             *plan = verdict == VISITS_CHANGED ? first_plan(q, sources) : exact_plan(q, sources);
         }
         return verdict != VISITS_HELD;
+    }
+    if (plan->working_set != 0) {
+        if (q->code == 0 || (q->code == ERR_QUERY_LIMIT && q->clickhouse != CODE_MEMORY_LIMIT)) {
+            return false;
+        }
+        if (q->clickhouse == CODE_UNKNOWN_TABLE) {
+            working_set_forget(q->project);
+        } else if (q->clickhouse != 0) {
+            log_line(LOG_INFO, "query", "a report failed on a working set with code %d",
+                     q->clickhouse);
+        }
+        *plan = exact_plan(q, sources);
+        return true;
     }
     if (plan->source == FROM_PARTS && next_source(q, &sources->parts)) {
         return true;

@@ -14,6 +14,7 @@
 #include "events/persons/link_table.h"
 #include "events/schema/persons_schema.h"
 #include "events/table/sessions/session_table.h"
+#include "events/table/sessions/working_set.h"
 #include "events/table/visits/visit_table.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -170,6 +171,11 @@ static int purge_visits(struct search *search, struct err *e)
     return visit_table_purge(search->job, search->erasure->project_name, e);
 }
 
+static int drop_working_sets(struct search *search, struct err *e)
+{
+    return working_set_drop(search->job->clickhouse, search->erasure->project_name, e);
+}
+
 static int merge_persons(struct search *search, struct err *e)
 {
     struct script *s = search->job->clickhouse;
@@ -194,7 +200,7 @@ int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct us
                        struct err *e)
 {
     static int (*const stages[])(struct search *, struct err *) = {
-        merge_days, delete_events, repair_sessions, purge_visits, merge_persons};
+        merge_days, delete_events, repair_sessions, purge_visits, merge_persons, drop_working_sets};
     struct search search = {job, x, p, {0}};
     int r = replica_wait_begin(&p->wait, job->clickhouse, true, e);
 

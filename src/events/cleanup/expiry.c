@@ -9,6 +9,7 @@
 #include "events/clickhouse/reconcile_request.h"
 #include "events/schema/events_schema.h"
 #include "events/table/sessions/session_table.h"
+#include "events/table/sessions/working_set.h"
 #include "events/table/visits/visit_table.h"
 #include "os/os.h"
 #include "store/projects/control.h"
@@ -69,6 +70,7 @@ static int delete_expired(struct job *job, struct expiry *x, struct err *e)
         r = r != 0 ? r : session_table_repair(job, &expired, true, e);
         if (r == 0) {
             visit_table_invalidate(SLICE(""));
+            working_set_forget(nullptr);
         }
         struct err cause = {0};
         int removed = r != 0 ? 0 : empty_parts_remove(job, &cause);

@@ -25,6 +25,7 @@
 #include "base/text.h"
 #include "events/engine/files.h"
 #include "events/engine/run.h"
+#include "events/engine/working_table.h"
 #include "events/schema/code.h"
 #include "events/schema/views.h"
 #include "os/os.h"
@@ -221,6 +222,7 @@ static int make_tables(struct engine *engine, struct err *e)
     }
     if (r == 0) {
         add_property_views(engine);
+        working_table_prepare(engine);
     }
     return r;
 }
@@ -503,6 +505,10 @@ static void self_test(struct engine *engine, uint64_t time_ms)
     library_close(&c);
     if (engine->open) {
         test_strict_run(engine, as);
+    }
+    const char *leak = engine->open ? working_table_find_leak(&as) : nullptr;
+    if (leak != nullptr) {
+        close_engine(engine, "the self-test found that working sets are not isolated", leak);
     }
 }
 

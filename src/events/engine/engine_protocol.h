@@ -52,6 +52,7 @@
 #define ENGINE_BYTES_HEADER   "x-tallyman-bytes-max"
 #define ENGINE_SPILL_HEADER   "x-tallyman-spill-bytes-max" /* of temporary files */
 #define ENGINE_REPORT_HEADER  "x-tallyman-report"          /* 0, 1 or "small"; see struct query */
+#define ENGINE_SET_HEADER     "x-tallyman-working-set"     /* its number; see working_table.h */
 
 #define ENGINE_TIME_MS_DEFAULT     10000u
 #define ENGINE_ROWS_MAX_DEFAULT    100000u

@@ -269,6 +269,7 @@ static bool take_headers(struct http_request *req, struct exchange *x, struct qu
     (void)http_header(req, ENGINE_ROWS_HEADER, &limits.rows_max, NULL);
     (void)http_header(req, ENGINE_BYTES_HEADER, &limits.bytes_max, NULL);
     (void)http_header(req, ENGINE_SPILL_HEADER, &limits.spill_bytes, NULL);
+    (void)http_header(req, ENGINE_SET_HEADER, &limits.working_set, NULL);
     if (!query_take_project(&x->query, value, &limits, e)) {
         return false;
     }

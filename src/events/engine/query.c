@@ -185,5 +185,6 @@ bool query_take_project(struct query *q, struct slice project, const struct quer
     return take_limit(limits->time_ms, ENGINE_TIME_MS_DEFAULT, &q->time_ms, e) &&
            take_limit(limits->rows_max, ENGINE_ROWS_MAX_DEFAULT, &q->rows_max, e) &&
            take_limit(limits->bytes_max, ENGINE_BYTES_MAX_DEFAULT, &q->bytes_max, e) &&
-           take_limit(limits->spill_bytes, ENGINE_SPILL_BYTES_DEFAULT, &q->spill_bytes, e);
+           take_limit(limits->spill_bytes, ENGINE_SPILL_BYTES_DEFAULT, &q->spill_bytes, e) &&
+           take_limit(limits->working_set, 0, &q->working_set, e);
 }

@@ -46,11 +46,12 @@ struct query {
     uint64_t rows_max;
     uint64_t bytes_max;
     uint64_t spill_bytes;
-    struct slice user; /* the distinct_id that TIMELINE_VIEW shows (views.h) */
-    struct slice zone; /* session_timezone; empty: UTC */
-    bool report;       /* the server wrote the statement */
-    bool small;        /* and compiling its expressions would take longer than running them */
-    bool strict;       /* the query's conditions must not reach an index (views.h) */
+    uint64_t working_set; /* the number of the one that it reads, or 0 */
+    struct slice user;    /* the distinct_id that TIMELINE_VIEW shows (views.h) */
+    struct slice zone;    /* session_timezone; empty: UTC */
+    bool report;          /* the server wrote the statement */
+    bool small;           /* and compiling its expressions would take longer than running them */
+    bool strict;          /* the query's conditions must not reach an index (views.h) */
 };
 
 /* Takes the URL's parameters. false with *e: malformed, too many, or one that this front has not
@@ -60,7 +61,7 @@ bool query_take_url(struct query *q, struct slice url_query, struct arena *a,
 /* Takes a project and its limits; text forms of the headers, empty ones being absent. Call after
  * query_take_url. false with *e: a name or number that is none, settings, an unknown format. */
 struct query_limits {
-    struct slice time_ms, rows_max, bytes_max, spill_bytes;
+    struct slice time_ms, rows_max, bytes_max, spill_bytes, working_set;
 };
 bool query_take_project(struct query *q, struct slice project, const struct query_limits *limits,
                         struct query_error *e);

@@ -3,7 +3,8 @@
  * Every request has a connection of its own (0.2 ms), so that nothing one of them sets outlives it.
  *
  *   owner     [USE database] [SET settings] [SET readonly = 2 for GET]  the statement
- *   project   SET log_comment = 'project', limits, readonly = 1; SET ROLE NONE; USE q;
+ *   project   [a view of its working set]
+ *             SET log_comment = 'project', limits, readonly = 1; SET ROLE NONE; USE q;
  *             a look whether that took; the gate; the statement
  *
  * A new connection is ClickHouse's user `default`, whatever is asked for: libchdb knows no other.
@@ -24,6 +25,7 @@
 #include "events/engine/engine_protocol.h"
 #include "events/engine/property_columns.h"
 #include "events/engine/run_internal.h"
+#include "events/engine/working_table.h"
 #include "events/query/gate.h"
 #include "events/query/timeline.h"
 #include "events/schema/code.h"
@@ -211,7 +213,8 @@ static bool set_project(struct library_conn *c, const struct query *q, struct qu
 
 bool run_open_project(struct library_conn *c, const struct query *q, struct query_error *e)
 {
-    bool ok = run_open(c, e) && set_project(c, q, e) && run_command_text(c, "SET ROLE NONE", e) &&
+    bool ok = run_open(c, e) && (q->working_set == 0 || working_table_attach(c, q, e)) &&
+              set_project(c, q, e) && run_command_text(c, "SET ROLE NONE", e) &&
               run_command_text(c, "USE q", e) && look(c, q, e);
 
     if (!ok) {
