@@ -49,7 +49,7 @@ test('links and downloads are loaded when their tab is opened, and can be goals'
   await arrive(`projects/shop/traffic?${WEEK}`);
   await see('data-tallyman="signup"', card('Events'));
   await click('Links');
-  await shows(cells('Outbound links'), ['https://meet.example/s3cret', '1', '1', '33.3%']);
+  await shows(cells('Outbound links'), ['meet.example/s3cret', '1', '1', '33.3%']);
   await click('Downloads');
   await shows(cells('Downloads'), ['/s3cret.pdf', '1', '1', '33.3%']);
   assert.deepEqual(sent.map(({ lists }) => lists.at(-1)), ['events', 'outbound_links', 'downloads']);
@@ -170,7 +170,9 @@ test('the guide’s recipes record broken links and searches with the site scrip
     await visitor.waitForFunction(() => window.tallyman?.started);
     for (const name of ['Map', 'PDF', 'Menu']) await visitor.getByRole('link', { name }).click();
     await values(['/old-menu'], '--event', 'not_found', '--breakdown', '$page');
-    await values([`${origin}/about`], '--event', 'not_found', '--filters', '{"$page":"/old-menu"}', '--breakdown', 'from');
+    await visitor.goto(`${origin}/about?p=12`);
+    await visitor.getByRole('link', { name: 'Menu' }).click();
+    await values([`${origin}/about`, `${origin}/about?p=12`], '--event', 'not_found', '--filters', '{"$page":"/old-menu"}', '--breakdown', 'from');
     for (const query of ['+Rye+', 'gluten+free']) {
       await visitor.goto(`${origin}/search?q=${query}`);
       await visitor.waitForFunction(() => window.tallyman?.started);

@@ -26,6 +26,8 @@ replaceRegexpOne(extract({{clicked URL}}, '(?i)^(?:https?:)?//[^?#]+'), '^([^/]*
 -- The rest of an address can be a secret, so viewers get only this. Browsers read a backslash as a slash.
 -- name: outbound host
 lower(extract({{clicked URL}}, '(?i)^(?:https?:)?//(?:[^/?#\\\\]*@)?([^/?#\\\\:@]*)(?::[0-9]*)?(?:[/?#\\\\]|$)'))
+-- name: shown host
+replaceRegexpOne(link_host, '^www[.]', '')
 -- name: clicked URL
 JSONExtractString(properties, '$external_click_url')
 

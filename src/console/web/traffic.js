@@ -1,6 +1,6 @@
 // A project's traffic: totals, a chart against the period before, and top lists that filter on a click.
 import { analysis, hintNote, noEventsYet, nothingFound } from './analysis.js';
-import { named, select } from './components.js';
+import { empty, named, select } from './components.js';
 import { div } from './dom.js';
 import { intervalOf, usableIntervals } from './period.js';
 import { report, trafficReport } from './reports.js';
@@ -98,6 +98,12 @@ function intervalPicker(params, update) {
   return named('interval', control);
 }
 
+const nothingCompared = () =>
+  empty(
+    'No matching events',
+    'Compare leaves out today. Turn it off, or try a longer period or fewer filters.',
+  );
+
 /** @param {Json} result @param {import('./traffic_lists.js').View} view @param {ReturnType<ReturnType<typeof neighbourCards>>} onePage */
 function render(result, view, onePage) {
   const { current, previous, delivery } = result;
@@ -106,7 +112,10 @@ function render(result, view, onePage) {
     return noEventsYet(project.id, 'Your traffic appears here within seconds of the first visit.');
   }
   if (!current.events && !previous.events)
-    return [compareNote(result, params), div('card', nothingFound())];
+    return [
+      compareNote(result, params),
+      div('card', result.earlier ? nothingCompared() : nothingFound()),
+    ];
   /** @param {import('./traffic_lists.js').List[]} lists */
   const card = (lists) => listCard(result, lists, view);
   const hasViews = current.views > 0 || previous.views > 0;

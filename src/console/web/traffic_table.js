@@ -29,6 +29,14 @@ import { iconOf } from './icons.js';
 export const headingCell = ({ heading }, index, content = heading) =>
   h('th', { class: index > 0 && 'number' }, content);
 
+/** A link's host is what matters most, so its scheme makes room. @param {string} filter @param {string} value */
+function briefLabel(filter, value) {
+  const label = valueLabel(filter, value);
+  return ['outbound_link', 'download'].includes(filter)
+    ? label.replace(/^(https?:)?\/\//i, '')
+    : label;
+}
+
 /** The table's columns in its file. @param {Ranking} ranking @returns {import('./csv.js').CsvColumn[]} */
 export const csvColumns = ({ filter, columns }) =>
   columns.map(
@@ -68,7 +76,7 @@ export function rankingTable({ filter, columns, rows, update }, shown, heading =
             onclick: () => choose(value),
           },
           iconOf(filter, value),
-          shortened(valueLabel(filter, value)),
+          shortened(briefLabel(filter, value)),
         ),
       ),
     );
@@ -82,7 +90,7 @@ export function rankingTable({ filter, columns, rows, update }, shown, heading =
   const [, ...figures] = columns;
   const table = h(
     'table',
-    { class: figures.length > 3 ? 'ranking crowded' : 'ranking' },
+    { class: figures.length > 2 ? 'ranking crowded' : 'ranking' },
     h(
       'thead',
       {},

@@ -54,7 +54,7 @@ def shop(server):
         *visit("ann", "a.example", "/", INVITATION, INVITATION + "?token=s3cret#x", "/guide.pdf", "/thanks", "signup"),
         *visit("ann", "b.example", "/", "https://git.example/shop", day="03-26"),
         *visit("bob", "a.example", "/", "https://bob:s3cret@Meet.example:8443/other", FILE + "?signature=s3cret"),
-        *visit("cy", "b.example", "/pricing", "/guide.pdf", "/thanks", "//git.example/shop"),
+        *visit("cy", "b.example", "/pricing", "/guide.pdf", "/thanks", "//www.git.example/shop"),
         *visit("di", "b.example", "/", "https://app.shop.example/login", "mailto:ann@example.org", "/about.html"),
         *visit("staff", "a.example", "/admin", "https://bank.example/", "/salaries.xlsx"),
         *visit("earlier", "a.example", "/", INVITATION, "/guide.pdf", "/thanks", day="03-20"),
@@ -67,12 +67,13 @@ def test_outbound_links_and_downloads_are_listed(shop):
     assert not set(CLICK_LISTS) & set(shop.traffic())
     report = shop.traffic(lists=CLICK_LISTS, approximate=True)
     assert rows(report, "outbound_links") == {INVITATION: (1, 2), "https://git.example/shop": (1, 1),
-                                              "//git.example/shop": (1, 1), "https://Meet.example:8443/other": (1, 1)}
+                                              "//www.git.example/shop": (1, 1),
+                                              "https://Meet.example:8443/other": (1, 1)}
     assert rows(report, "downloads") == {"/guide.pdf": (2, 2), FILE: (1, 1), "/late.zip": (1, 1)}
     assert "as_of" not in report and report["list_sizes"] == {"outbound_links": 4, "downloads": 3}
 
     report = shop.traffic(lists=[*CLICK_LISTS, "page_times"], filters={"referrer": "b.example"})
-    assert rows(report, "outbound_links") == {"https://git.example/shop": (1, 1), "//git.example/shop": (1, 1)}
+    assert rows(report, "outbound_links") == {"https://git.example/shop": (1, 1), "//www.git.example/shop": (1, 1)}
     assert rows(report, "downloads") == {"/guide.pdf": (1, 1), "/late.zip": (1, 1)}
     assert report["page_times"]
 
