@@ -76,8 +76,8 @@ def burst(site: Site) -> float:
                 read_response(connection)
             if number < VIEWS:
                 connection.sendall(requests[number])
-        site.server.wait_until_delivered()
-        return (time.clock_gettime(clock) - before) * 1e6 / VIEWS
+    site.server.wait_until_delivered()
+    return (time.clock_gettime(clock) - before) * 1e6 / VIEWS
 
 
 def start(stack: contextlib.ExitStack, build: pathlib.Path, program: str) -> Site:

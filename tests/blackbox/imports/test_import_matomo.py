@@ -21,8 +21,8 @@ PAGES = ["/", "/", "/pricing", "/docs/install", "/über-uns", "/a b", f"/reset?t
          "/index.php?cat=3&p=7", f"/?p={SECRET}", "/pricing?p=2"]
 NAMED = {"/?p=12", "/index.php?cat=3&p=7"}
 # A link's tags, and the source that the site script would send.
-TAGS = {"mtm_campaign=spring&mtm_source=b%C3%BCcher+%26%20co&mtm_medium=paid+mail": "bücher & co", "ref=producthunt": "producthunt",
-        f"ref={SECRET}": None}
+TAGS = {"mtm_campaign=spring&mtm_source=b%C3%BCcher+%26%20co&mtm_medium=paid+mail": "bücher & co",
+        "ref=producthunt": "producthunt", f"ref={SECRET}": None}
 REFERRERS = ["", "", f"https://www.google.com/search?q={SECRET}", "https://news.example/a", "https://t.co/x"]
 AGENTS = {
     "Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/120.0.0.0 Safari/537.36":
@@ -113,6 +113,7 @@ def test_the_reports_agree_with_matomos_own(make_server, workdir):
     assert visitors("operating_systems").keys() == {system for _, system in AGENTS.values()}
     stored = {row["value"]: row["count"] for row in report["events"]}
     assert {name: stored[name] for name in ("Add to cart", 'Q&A "ü"', "Sent?")} == by_label(events, "nb_events")
-    report = site.call("get-traffic", "traffic", 200, {"from": DAY, "to": DAY, "lists": ["outbound_links", "downloads"]})
+    report = site.call("get-traffic", "traffic", 200,
+                       {"from": DAY, "to": DAY, "lists": ["outbound_links", "downloads"]})
     assert visitors("downloads").keys() == {"/a.pdf"}, "as the site script sends it"
     assert visitors("outbound_links").keys() == {"https://partner.example/offer"}
