@@ -8,7 +8,8 @@ from conftest import ROOT, tallyman
 from mutation_client import edit_database
 from person_client import Persons, event
 from real_replicas import printed_statements
-from wrong_clock import restart_with_clock
+from waiting import wait_for
+from wrong_clock import MovingClock, restart_with_clock
 
 pytestmark = pytest.mark.costly
 slow = pytest.mark.slow
@@ -133,7 +134,8 @@ def test_a_released_table_is_migrated_and_keeps_the_users_of_later_events(engine
         server.start().cli("sinks", "resume", check=0)
         assert site.persons_who("paid") == 1
         assert sorting_keys(server) == {"person_ids_v1\tproject, expires, id_hash"}
-        assert site.rows() == expected(daily, lasting=["ann"])
+        wait_for(lambda: site.rows() == expected(daily, lasting=["ann"]))
+        assert site.persons_who("paid") == 1
         assert site.persons_who("$pageview", days=30) == len(USERS)
         assert "engine_copy_damaged" not in server.log and "being filled again" not in server.log
 
@@ -204,3 +206,24 @@ def test_the_manual_s_statements_migrate_a_replicated_table():
         assert site.persons_who("paid") == 1
         assert sorting_keys(server) == {"person_ids_v1\tproject, expires, id_hash"}
         assert {id for id, _ in site.rows()} == set(daily.values()) and len(site.rows()) == len(USERS)
+
+
+def test_the_lists_of_recent_persons_and_events_survive_a_wrong_clock(workdir):
+    clock = MovingClock(workdir)
+    with serving("embedded", "--query-table", "on", env=EAGER | clock.env) as server:
+        site = Site(server)
+        for day, user in (0, "first"), (1, "second"), (2, "third"), (-10, "slow clock"), (3, "fourth"), (4, "fifth"):
+            clock.set(day + 0.5)
+            site.send(event(user))
+            server.settle()
+            spans = site.call("get-arrivals", "arrivals", 200)["spans"]
+            for span in spans:
+                assert server.sql(f"SELECT count() FROM tallyman.events_v2 WHERE event_id > {span['after_id']}"
+                                  f" AND toDate(received_at) < '{span['since']}'").strip() == "0"
+        assert spans == [{"since": time.strftime("%F", time.gmtime(clock.start + 3 * DAY_S)), "after_id": "4"}]
+
+        clock.set(4.6)
+        everyone = site.call("list-persons", "persons/list", 200, {})["persons"]
+        assert [person["user_id"] for person in everyone] == ["fifth", "fourth", "third", "second", "first", "slow clock"]
+        for days, count in (1, 1), (2, 2), (30, 6):
+            assert site.call("list-persons", "persons/list", 200, {"days": days})["persons"] == everyone[:count]

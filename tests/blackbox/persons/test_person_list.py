@@ -1,5 +1,6 @@
 """The list of persons, and one person's sessions."""
 import json
+import urllib.parse
 import uuid
 
 import pytest
@@ -115,3 +116,16 @@ def test_sessions_are_whole_and_span_a_sign_in(client):
 def test_bad_input_names_its_cause(client):
     for request, cause in (({"after": "x"}, "next_after"), ({"filters": {"plan": 1}}, "must be a string")):
         assert cause in client.call("list-persons", "persons/list", 400, request)["message"]
+
+
+def test_the_server_chooses_the_id_and_name_to_show(client):
+    shop = Client(client.server)
+    client.server.allow_queries()
+    ids = {"7": True, "ann@example.com": True, "a" * 21: True, "a" * 32: True, "é" * 11: True, "a" * 22: False,
+           str(uuid.UUID(int=1)): False, f"{uuid.UUID(int=2)}R": False, "18c3f2a9b1d-0a1b2c-1f525637-1fa400-18c3f": False}
+    send(shop, *(event("signup", id, "08:00", **{"$set": {"name": 1, "$name": "Ann", "Name": "Lee"}}) for id in ids))
+    client.server.settle()
+    assert {person["distinct_ids"][0]: "user_id" in person for person in listed(shop)} == ids
+    for id, is_a_user in ids.items():
+        found = shop.call("find-person", f"persons?distinct_id={urllib.parse.quote(id)}", 200)
+        assert found["display"] == {"name": "Ann", "email": "", **({"user_id": id} if is_a_user else {})}
