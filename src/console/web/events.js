@@ -144,6 +144,8 @@ function latestSql(search, users, before, span) {
     ORDER BY event_id DESC`;
 }
 
+/** A search of persons returns no more of a person's IDs. */
+const FOUND_IDS_MAX = 10;
 const EMAIL = /^\s*[^\s@]{1,64}@[^\s@]{1,190}\s*$/;
 
 /**
@@ -159,7 +161,15 @@ async function usersOf(project, text, signal) {
     signal,
   });
   const owners = persons.filter(({ email }) => email.toLowerCase() === text.trim().toLowerCase());
-  return [text, ...owners.flatMap((each) => each.distinct_ids).filter((id) => !isDailyId(id))];
+  const ids = [text];
+  for (let owner of owners) {
+    if (owner.distinct_ids.length === FOUND_IDS_MAX) {
+      const query = { distinct_id: owner.person_id };
+      owner = await api(`${projectPath(project)}/persons`, { query, signal });
+    }
+    ids.push(...owner.distinct_ids.filter((/** @type {string} */ id) => !isDailyId(id)));
+  }
+  return ids;
 }
 
 /** @type {import('./projects.js').Tab} */
