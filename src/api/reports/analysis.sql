@@ -67,24 +67,29 @@ parts AS (
     toLowCardinality(if(began <= entry_until, entry_origin, origin)) AS origin,
     toLowCardinality(if(began <= entry_until, entry_source, utm_source)) AS utm_source,
     toLowCardinality(if(began <= entry_until, entry_medium, utm_medium)) AS utm_medium,
-    toLowCardinality(if(began <= entry_until, entry_campaign, utm_campaign)) AS utm_campaign)
+    toLowCardinality(if(began <= entry_until, entry_campaign, utm_campaign)) AS utm_campaign,
+    toLowCardinality(if(began <= entry_until, entry_country, country)) AS country,
+    toLowCardinality(if(began <= entry_until, entry_device, device_type)) AS device_type,
+    toLowCardinality(if(began <= entry_until, entry_browser, browser)) AS browser,
+    toLowCardinality(if(began <= entry_until, entry_os, os)) AS os)
 
 -- An entry is the first of a run of excluded views, if it has a source. Without a session ID, a pause ends the run.
 -- Of NOT (a AND b), ClickHouse 26.7 sends a shard only NOT a if b has a lambda, as a page does. So this says NOT a OR NOT b.
 -- name: join entries
 ASOF LEFT JOIN (
   WITH CAST(entry_origins, 'Array(String)') AS entry_fields
-  SELECT entry_key, run[1].1 AS entry_began, addMinutes(run[-1].2, if(has_pauses, 30, 5000000)) AS entry_until,
-    run[1].3 AS entry_origins, entry_fields[1] AS entry_origin, entry_fields[2] AS entry_source,
-    entry_fields[3] AS entry_medium, entry_fields[4] AS entry_campaign
+  SELECT entry_key, run[1].1 AS entry_began, addMinutes(run[-1].1, if(has_pauses, 30, 5000000)) AS entry_until,
+    run[1].2 AS entry_origins, entry_fields[1] AS entry_origin, entry_fields[2] AS entry_source,
+    entry_fields[3] AS entry_medium, entry_fields[4] AS entry_campaign, entry_fields[5] AS entry_country,
+    entry_fields[6] AS entry_device, entry_fields[7] AS entry_browser, entry_fields[8] AS entry_os
   FROM (
-    WITH first_page AS address
     SELECT {{key of an entry}} AS entry_key, any(timed) AS has_pauses,
-      arraySort(groupArray((began, ended, toString(origins)))) AS excluded_views
-    FROM all_parts WHERE viewed AND (NOT {{host is kept}} OR NOT {{path is kept}}) AND {{entry is in time}}
+      arraySort(groupArray((addMicroseconds(began, delay), toString(origins)))) AS excluded_views
+    FROM (SELECT * FROM all_parts WHERE viewed AND {{entry is in time}}) ARRAY JOIN pages AS address, offsets AS delay
+    WHERE NOT {{host is kept}} OR NOT {{path is kept}}
     GROUP BY entry_key)
   ARRAY JOIN arraySplit((own, prior) -> has_pauses AND own.1 > addMinutes(prior, 30),
-    excluded_views, arrayShiftRight(excluded_views.2, 1)) AS run
+    excluded_views, arrayShiftRight(excluded_views.1, 1)) AS run
   WHERE NOT match(entry_origins, '^.''(?:[$]direct)?''(?:,''''){3},.*,''''.$')) AS entries
   ON {{key of an entry}} = entry_key AND began >= entry_began
 -- A visitor who signs in keeps their daily ID as anonymous_id.

@@ -135,11 +135,15 @@ export const filterFields = (params) => ({
 
 /** @param {string} name @param {string} value */
 export function valueLabel(name, value) {
-  if (PATHS.includes(name)) return decodedPath(value);
+  if (PATHS.includes(name)) return decodedPath(value).replace(/^(\/.*)\?$/s, '$1 without a query');
   if (name === 'channel') return CHANNELS.get(value) ?? value;
   if (name === 'referrer' && value === '$direct') return 'Direct or unknown';
   return COUNTRIES.includes(name) && /^[A-Z]{2}$/.test(value) ? String(REGIONS.of(value)) : value;
 }
+
+/** As a filter, / also matches /?p=12, and /? does not. @param {string} page @param {Json[]} rows */
+const onlyThisPage = (page, rows) =>
+  rows.some(({ value }) => value.startsWith(`${page}?`)) ? `${page}?` : page;
 
 /** All pairs of letters, except former codes such as DD, which have the name of a current one. */
 function countryCodes() {
@@ -307,7 +311,9 @@ export function askFilter(
     suggested = rows;
     replace(
       suggestions,
-      rows.map(({ value }) => h('option', { value }, valueLabel(name, value))),
+      rows
+        .map(({ value }) => (name.endsWith('page') ? onlyThisPage(value, rows) : value))
+        .map((value) => h('option', { value }, valueLabel(name, value))),
     );
   }
   /** @param {FormData} data */
