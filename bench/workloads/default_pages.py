@@ -28,6 +28,11 @@ def cpu_seconds(server: Server) -> float:
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in server.pids())
 
 
+def count_visit_days(server: Server) -> int:
+    return int(server.sql("""SELECT sum(ifNull(active_parts, 0)) FROM system.tables
+        WHERE database = 'tallyman' AND name = 'visits_v1'"""))
+
+
 class Site:
     def __init__(self, server: Server, program: str) -> None:
         self.server, self.program = server, program
@@ -68,8 +73,13 @@ def open_site(build: pathlib.Path, days: int, name: str, program: str) -> Iterat
             default_site.create(build, original, days, VISITORS, BASELINE)
         if not data.exists():
             age_site.copy_site(original, data)
-        age_site.build_visits_at_once(days * VISITORS * default_site.EVENTS_FOR_EACH_VISITOR)
-        with serve(build, data, "--listen", f"127.0.0.1:{free_port()}", program=program) as server:
+        events = days * VISITORS * default_site.EVENTS_FOR_EACH_VISITOR
+        age_site.build_visits_at_once(events)
+        flags = "--listen", f"127.0.0.1:{free_port()}", "--query-time-ms", "2min"
+        with serve(build, data, *flags, program=program) as server:
+            if events >= age_site.VISITS_FROM_EVENTS:
+                server.wait_until("the visits are built",
+                                  lambda: count_visit_days(server) >= min(days, age_site.VISIT_DAYS_MAX), 5)
             yield Site(server, program)
 
 
