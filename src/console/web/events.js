@@ -155,12 +155,13 @@ const EMAIL = /^\s*[^\s@]{1,64}@[^\s@]{1,190}\s*$/;
  */
 async function usersOf(project, text, signal) {
   if (!EMAIL.test(text)) return [text];
-  /** @type {{ persons: Json[] }} */
   const { persons } = await api(`${projectPath(project)}/persons/search`, {
     query: { text },
     signal,
   });
-  const owners = persons.filter(({ email }) => email.toLowerCase() === text.trim().toLowerCase());
+  const owners = persons.filter(
+    (/** @type {Json} */ { email }) => email.toLowerCase() === text.trim().toLowerCase(),
+  );
   const ids = [text];
   for (let owner of owners) {
     if (owner.distinct_ids.length === FOUND_IDS_MAX) {
@@ -181,7 +182,6 @@ export function eventsTab(signal, { id }) {
   const list = pagedTable(signal, {
     async load(before, current) {
       const ids = (users ??= await usersOf(id, search, current));
-      /** @type {{ spans: Json[] }} */
       const { spans } = await api(`${projectPath(id)}/arrivals`, { signal: current });
       return recentFirst(spans.slice(shortSpans), async (span) => {
         shortSpans = span ? spans.indexOf(span) : spans.length;

@@ -167,7 +167,7 @@ bool link_table_migrate(struct link_table *t, struct job *job, bool has_copy)
 {
     struct script *s = job->clickhouse;
     unsigned shard = shard_index(s->target);
-    bool is_due = !t->is_sorted[shard] && table_of(s) != nullptr && table_of(s)->enabled &&
+    bool is_due = !t->is_sorted[shard] && table_of(s)->enabled &&
                   os_clock_mono_ns() >= t->next_migration_ns[shard];
 
     if (t->is_sorted[shard] && t->next_migration_ns[shard] != 0) { /* by the operator */

@@ -38,7 +38,8 @@ class Site(Persons):
 
     def rows(self, table=LINKS):
         """The daily IDs' rows, as the days from today until each expires."""
-        found = self.server.sql(f"""SELECT distinct_id, if(expires = {LASTS}, 'lasts', toString(toDate(expires) < today()))
+        found = self.server.sql(f"""SELECT distinct_id,
+            if(expires = {LASTS}, 'lasts', toString(toDate(expires) < today()))
             FROM {table} FINAL WHERE project = '{self.name}' AND startsWith(distinct_id, 'cookieless_')""")
         return sorted(tuple(line.split("\t")) for line in found.splitlines())
 
@@ -91,7 +92,8 @@ def test_a_report_leaves_out_expired_links():
         server.settle()
         server.sql(f"""INSERT INTO tallyman.events_v2 (project, uuid, event_id, received_at, timestamp, type, event,
             distinct_id, properties, context)
-            SELECT '{site.name}', generateUUIDv4(), 1000000, now(), now(), 'capture', 'paid', '{daily["ann"]}', '{{}}', '{{}}'""")
+            SELECT '{site.name}', generateUUIDv4(), 1000000, now(), now(), 'capture', 'paid',
+            '{daily["ann"]}', '{{}}', '{{}}'""")
         assert site.persons_who("paid") == 2, "an insert of the operator's own keeps no link"
         assert site.persons_who("paid", days=30) == 1
 
@@ -126,7 +128,8 @@ def test_a_released_table_is_migrated_and_keeps_the_users_of_later_events(engine
         site.send(event("ann", "paid"), event(daily["ann"], "paid"))
         server.settle()
         # That release gave the link no new version. The other table stands for a copy that a crash interrupted.
-        as_released(server, f"ALTER TABLE {LINKS} DELETE WHERE distinct_id = '{daily['ann']}' SETTINGS mutations_sync = 1",
+        as_released(server,
+                    f"ALTER TABLE {LINKS} DELETE WHERE distinct_id = '{daily['ann']}' SETTINGS mutations_sync = 1",
                     f"INSERT INTO {LINKS} SELECT {COLUMNS} FROM {NEXT} WHERE distinct_id = '{daily['ann']}'",
                     f"ALTER TABLE {NEXT} DELETE WHERE distinct_id = 'bob' SETTINGS mutations_sync = 1")
         server.stop()
@@ -192,7 +195,8 @@ def test_the_manual_s_statements_migrate_a_replicated_table():
         replicas = server.clickhouse
         replicas.each(f"DROP TABLE {LINKS} SYNC")
         replicas.each(f"CREATE TABLE {LINKS} " + RELEASED.format(
-            "ReplicatedReplacingMergeTree('/clickhouse/tables/tallyman/person_ids_v1', '{replica}', version, is_deleted)"))
+            "ReplicatedReplacingMergeTree('/clickhouse/tables/tallyman/person_ids_v1', '{replica}',"
+            " version, is_deleted)"))
         site, daily = old_site(server)
         site.send(event("ann", "paid"), event(daily["ann"], "paid"))
         assert site.persons_who("paid") == 1
@@ -224,6 +228,7 @@ def test_the_lists_of_recent_persons_and_events_survive_a_wrong_clock(workdir):
 
         clock.set(4.6)
         everyone = site.call("list-persons", "persons/list", 200, {})["persons"]
-        assert [person["user_id"] for person in everyone] == ["fifth", "fourth", "third", "second", "first", "slow clock"]
+        users = [person["user_id"] for person in everyone]
+        assert users == ["fifth", "fourth", "third", "second", "first", "slow clock"]
         for days, count in (1, 1), (2, 2), (30, 6):
             assert site.call("list-persons", "persons/list", 200, {"days": days})["persons"] == everyone[:count]

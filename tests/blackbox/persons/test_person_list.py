@@ -122,7 +122,8 @@ def test_the_server_chooses_the_id_and_name_to_show(client):
     shop = Client(client.server)
     client.server.allow_queries()
     ids = {"7": True, "ann@example.com": True, "a" * 21: True, "a" * 32: True, "é" * 11: True, "a" * 22: False,
-           str(uuid.UUID(int=1)): False, f"{uuid.UUID(int=2)}R": False, "18c3f2a9b1d-0a1b2c-1f525637-1fa400-18c3f": False}
+           str(uuid.UUID(int=1)): False, f"{uuid.UUID(int=2)}R": False,
+           "18c3f2a9b1d-0a1b2c-1f525637-1fa400-18c3f": False}
     send(shop, *(event("signup", id, "08:00", **{"$set": {"name": 1, "$name": "Ann", "Name": "Lee"}}) for id in ids))
     client.server.settle()
     assert {person["distinct_ids"][0]: "user_id" in person for person in listed(shop)} == ids
