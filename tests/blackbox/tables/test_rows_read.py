@@ -69,6 +69,8 @@ def test_older_months_add_no_rows_to_a_day(engine):
         server.stop()
         del server.env["TALLYMAN_SESSIONS_EAGER"]
         server.start().settle()
+        if engine == "embedded":  # a report on a working set would read neither table
+            server.sql("DROP DATABASE working_sets")
         for client, day in days.items():
             for target in targets:
                 insert(target, client, day, UNSTORED, days_late=1)

@@ -107,6 +107,25 @@ def test_a_report_whose_set_has_gone_reads_the_tables(server):
     assert site.pages() == {SECRET: 1, "/": 1} and site.sets()
 
 
+@pytest.mark.costly
+def test_a_busy_site_gets_no_set(server):
+    site = Site(server)
+    server.settle()
+    insert(site, 10_001)
+    assert site.pages() == {"/own": 10_001} and not site.sets()
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("rules", [{"hosts": ["localhost"]}, {"paths": [SECRET]}])
+def test_a_project_with_exclusions_reads_a_set(server, rules):
+    site = Site(server)
+    site.call("update-project", f"/api/v1/projects/{site.name}", 200, {"exclude": rules})
+    site.send(view("ann", path=SECRET, **{"$host": "localhost"}), view("bob"), view("cat"))
+    assert site.pages() == {"/": 2}
+    site.sql(f"ALTER TABLE {SETS}.{site.sets()[0]} DELETE WHERE distinct_id = 'cat'")
+    assert site.pages() == {"/": 1}
+
+
 def test_concurrent_reports_share_one_build(server):
     site = visited(server)
     site.send(view("cat"))

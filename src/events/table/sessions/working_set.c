@@ -22,15 +22,15 @@ constexpr unsigned STATE_MS = 5000;
 constexpr unsigned BUILD_MS = 30000;    /* the engine ends a slow one before that */
 constexpr uint64_t MEMORY_SHARE = 16;   /* all sets together get one part in this many */
 constexpr uint64_t BUILD_MEMORY = 3;    /* times that limit, which is about a query's share */
-constexpr uint64_t EVENT_BYTES = 150;   /* roughly, in a set */
+constexpr uint64_t EVENT_BYTES = 190;   /* roughly, in a set */
 constexpr uint64_t EVENTS_MAX = 500000; /* of a set, as for a small report */
-constexpr int64_t LATEST_MAX = 10000;   /* with more events, the session table is quicker */
+constexpr int64_t LATEST_MAX = 10000;   /* events today; a busier site gains nothing */
 constexpr uint64_t NUMBER_MAX = 999999999999999; /* that the engine takes in a header */
 constexpr size_t TABLE_BYTES = PROJECT_NAME_MAX + 64;
 
 /* The long texts, which only the view `sessions` needs. */
-static const char *const left_out[] = {"project",   "anonymous_id", "session_id", "referrer",
-                                       "first_url", "last_url",     nullptr};
+static const char *const left_out[] = {"project",   "session_id", "referrer",
+                                       "first_url", "last_url",   nullptr};
 
 struct work {
     struct script s;
@@ -255,7 +255,9 @@ static struct working_source make(struct work *w, const struct working_set *olde
     }
     *number = *number % NUMBER_MAX + 1;
     working_list_add(&w->set);
-    if (older->phase == SET_READY && w->latest_events <= LATEST_MAX) {
+    if (w->latest_events > LATEST_MAX) {
+        w->set.phase = SET_REFUSED;
+    } else if (older->phase == SET_READY) {
         update(w, older);
     } else {
         build(w);
