@@ -260,7 +260,7 @@ static void put_page_comparison(struct buf *sql, const char *subject, enum compa
         if (comparison == EQUALS && text->len > 1 && text->ptr[text->len - 1] == '?') {
             append_value(&only_bare, slice_of(text->ptr, text->len - 1));
         }
-        if (comparison != CONTAINS && before_empty_route(*text).len != 0) {
+        if (before_empty_route(*text).len != 0) {
             append_value(&without_route, before_empty_route(*text));
         }
     }
