@@ -318,11 +318,11 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
     margin *= !slice_eq(zone_of(call), SLICE("UTC"));
     /* ClickHouse's clock says which day is today, and can differ from this one. */
     int64_t skew = !call_input(call, "to")->given;
-    a->report = (struct query_report){
-        .since_s = (last + 1 - periods * (days + margin) - skew) * DAY_S,
-        .until_s = (last + 1 + margin + skew) * DAY_S,
-        .cost = 1,
-        .exact = call_input(call, "exact")->number != 0};
+    a->report =
+        (struct query_report){.since_s = (last + 1 - periods * (days + margin) - skew) * DAY_S,
+                              .until_s = (last + 1 + margin + skew) * DAY_S,
+                              .cost = 1,
+                              .exact = call_input(call, "exact")->number != 0};
     (void)snprintf(a->report.zone, sizeof a->report.zone, "%s", zone_of(call).ptr);
     put_period(call, days, is_month, unit);
     return select_events(call, call_input(call, "person_filters"), e);

@@ -11,10 +11,10 @@ static int write_clicks(struct call *call, bool is_goal, struct buf *steps, stru
 
     analyses_put_property(&download, SLICE("$download"));
     steps->failed |= download.failed;
+    bool viewer = caller_is_viewer(call->caller);
     const struct sql_value *values =
         SQL_VALUES({"download", .text = &download},
-                   {"outbound link",
-                    .sql = caller_is_viewer(call->caller) ? "{{shown host}}" : "{{outbound address}}"},
+                   {"outbound link", .sql = viewer ? "{{shown host}}" : "{{outbound address}}"},
                    {"first day", .sql = is_goal ? "earlier_day" : "first_day"});
     int r = traffic_append(call, steps, traffic_clicks_sql, "{{clicks}}", values, e);
 

@@ -38,7 +38,7 @@ struct capture_options {
 struct capture *capture_new(struct store *store, const struct capture_options *options,
                             void (*on_committed)(void *ctx), void *ctx);
 void capture_attach(struct capture *c, struct store *store);
-/* Where capture finds countries. Time zones serve only profiles, without a header and a database. */
+/* Where capture finds countries. Without either source, time zones serve profiles. */
 enum country_source { COUNTRY_FROM_ADDRESS, COUNTRY_FROM_ZONE, COUNTRY_NONE };
 enum country_source capture_country_source(const struct capture *c);
 /* Where UUIDs with a pruned receipt are looked up. Borrowed; may be NULL. */

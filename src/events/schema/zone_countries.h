@@ -21,7 +21,7 @@ void zone_countries_free(struct zone_countries *table);
 /* False if the zone is unknown or, like UTC, belongs to no country. */
 bool zone_countries_find(const struct zone_countries *table, struct slice zone,
                          char out[COUNTRY_CODE_SIZE]);
-/* Appends " @ZONE" and " CODE" for each zone that has a country. Both texts are safe in SQL quotes. */
+/* Appends " @ZONE" and " CODE" for each zone that has a country. Both are safe in SQL quotes. */
 void zone_countries_list(const struct zone_countries *table, struct buf *names, struct buf *codes);
 
 #endif

@@ -215,8 +215,8 @@ static enum update update_project(struct script *s, const char *project, const s
     enum update update = UNCHANGED;
     if (!s->failed && !b.plan.intact) {
         log_line(LOG_WARN, "query-table",
-                 "the session table has lost rows or is from another version or a later time, "
-                 "and is rebuilt");
+                 "the session table is rebuilt from the events, because it is from another "
+                 "version or a later time, or incomplete; the events are not affected");
         session_table_clear(s);
         update = CLEARED;
     } else if (!s->failed && b.plan.needs_repair) {

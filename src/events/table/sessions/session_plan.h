@@ -25,7 +25,8 @@ struct session_plan {
     int64_t first_arrival;                 /* as in the statement `plan` */
 };
 
-/* A NULL `period` is all time. Parts that meet `unwanted`, unless it is NULL, count as out of date. */
+/* A NULL `period` is all time. Parts that meet `unwanted`, unless it is NULL, count as out of
+ * date. */
 void session_plan_read(struct script *s, struct session_plan *plan, const char *project,
                        const struct session_period *period, const struct buf *unwanted);
 /* Appends ",START" for each stale slice, in milliseconds since 1970. */
