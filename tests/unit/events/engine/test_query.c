@@ -97,7 +97,8 @@ static bool project(const char *name, struct query_limits limits)
 static void test_projects(void **state)
 {
     const struct query_limits none = {0};
-    const struct query_limits some = {SLICE("1"), SLICE("20"), SLICE("999999999999999"), {0}};
+    const struct query_limits some = {
+        .time_ms = SLICE("1"), .rows_max = SLICE("20"), .bytes_max = SLICE("999999999999999")};
 
     (void)state;
     assert_true(project("demo_1-x", none));
