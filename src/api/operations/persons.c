@@ -70,69 +70,58 @@ static void put_reference(struct buf *out, const struct person *p)
     jw_id(out, "version", p->version);
 }
 
-/* What the end of find-person's response needs. */
-struct shown {
-    struct call *call;
-    struct buf properties, user_id;
-};
-
-static bool add_id(struct shown *shown, struct slice id)
+/* Keeps the first in sort order of the IDs that are not a device's. */
+static void keep_user_id(struct buf *first, struct slice id)
 {
-    struct call *call = shown->call;
-    struct buf *first = &shown->user_id;
-
-    if (!call_page_add(call, call_input(call, "after")->number + call->page.rows + 1)) {
-        return false;
-    }
-    jw_text(call->out, NULL, id);
     if ((first->len == 0 || slice_cmp(id, buf_slice(first)) < 0) && !display_is_device_id(id)) {
         buf_clear(first);
         buf_put_slice(first, id);
     }
-    return true;
 }
 
-static int put_id(void *shown, struct sqlite3_stmt *row, struct err *e)
+static int find_user_id(void *first, struct sqlite3_stmt *row, struct err *e)
 {
     (void)e;
-    return !add_id(shown, db_column(row, 0));
+    keep_user_id(first, db_column(row, 0));
+    return 0;
 }
 
-/* Add the IDs to the result, and pass it to end_profile. */
-static struct shown begin_profile(struct call *call, const struct person *p)
+static int put_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
-    struct shown shown = {.call = call};
+    struct call *call = ctx;
 
-    profile_put_properties(&shown.properties,
-                           p->row != 0 ? buf_slice(&p->profile.text) : SLICE("{}"));
-    put_reference(call->out, p);
-    jw_bool(call->out, "is_identified", p->identified);
-    if (p->alias_only) {
-        jw_bool(call->out, "alias_only", true);
+    (void)e;
+    if (!call_page_add(call, call_input(call, "after")->number + call->page.rows + 1)) {
+        return 1;
     }
-    jw_time(call->out, "created_at", p->created_ms);
-    jw_raw(call->out, "properties", buf_slice(&shown.properties));
-    jw_array(call->out, "distinct_ids");
-    return shown;
+    jw_text(call->out, NULL, db_column(row, 0));
+    return 0;
 }
 
-static void end_profile(struct shown *shown)
+/* Ends with the open array of IDs, which fill the rest of the page. */
+static void put_profile(struct call *call, const struct person *p, const struct buf *user_id)
 {
-    struct buf *out = shown->call->out;
-    struct slice properties =
-        shown->properties.failed ? SLICE("{}") : buf_slice(&shown->properties);
+    struct buf *out = call->out, text = {};
 
-    call_page_end(shown->call);
+    profile_put_properties(&text, p->row != 0 ? buf_slice(&p->profile.text) : SLICE("{}"));
+    struct slice properties = text.failed ? SLICE("{}") : buf_slice(&text);
+    put_reference(out, p);
+    jw_bool(out, "is_identified", p->identified);
+    if (p->alias_only) {
+        jw_bool(out, "alias_only", true);
+    }
+    jw_time(out, "created_at", p->created_ms);
+    jw_raw(out, "properties", properties);
     jw_object(out, "display");
     jw_raw(out, "name", display_detail(properties, display_name_keys, SIZE_MAX));
     jw_raw(out, "email", display_detail(properties, display_email_keys, SIZE_MAX));
-    if (shown->user_id.len != 0) {
-        jw_text(out, "user_id", buf_slice(&shown->user_id));
+    if (user_id->len != 0) {
+        jw_text(out, "user_id", buf_slice(user_id));
     }
     jw_end_object(out);
-    out->failed |= shown->properties.failed || shown->user_id.failed;
-    buf_free(&shown->properties);
-    buf_free(&shown->user_id);
+    jw_array(out, "distinct_ids");
+    out->failed |= text.failed || user_id->failed;
+    buf_free(&text);
 }
 
 struct finding {
@@ -157,11 +146,14 @@ static int find_stored(struct call *call, struct err *e)
     }
     f->stored = p.row != 0;
     if (r == 0 && f->stored) {
-        struct shown shown = begin_profile(call, &p);
+        struct buf user_id = {};
+        int64_t after = call_input(call, "after")->number;
 
-        r = person_each_id(call->m->store, &p, call_input(call, "after")->number, -1, put_id,
-                           &shown, e);
-        end_profile(&shown);
+        r = person_each_id(call->m->store, &p, 0, -1, find_user_id, &user_id, e);
+        put_profile(call, &p, &user_id);
+        r = r != 0 ? r : person_each_id(call->m->store, &p, after, -1, put_id, call, e);
+        call_page_end(call);
+        buf_free(&user_id);
     }
     profile_free(&p.profile);
     return r;
@@ -184,14 +176,17 @@ static int find_delivered(struct call *call, struct err *e)
                        r == ERR_NOT_FOUND ? "" : "; its events could not be searched");
     }
     if (r == 0) {
-        struct shown shown = begin_profile(
-            call, &(struct person){.uuid = person_id_hash(call_input(call, "id")->text, id.text),
-                                   .created_ms = id.first_ms});
+        const struct person own = {.uuid = person_id_hash(call_input(call, "id")->text, id.text),
+                                   .created_ms = id.first_ms};
+        struct buf user_id = {};
 
-        if (call_input(call, "after")->number == 0) {
-            (void)add_id(&shown, id.text);
+        keep_user_id(&user_id, id.text);
+        put_profile(call, &own, &user_id);
+        if (call_input(call, "after")->number == 0 && call_page_add(call, 1)) {
+            jw_text(call->out, NULL, id.text);
         }
-        end_profile(&shown);
+        call_page_end(call);
+        buf_free(&user_id);
     }
     return r;
 }
