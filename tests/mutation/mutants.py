@@ -1056,7 +1056,7 @@ MUTANTS = [
      [("src/api/reports/analysis_pages.c", 'is_for_viewer(call) ? "masked" : ""', 'is_for_viewer(call) ? "" : ""')],
      ["viewers' goals"]),
     ("viewer-sees-outbound-addresses", "a shared link lists the whole address of an invitation",
-     [("src/api/reports/traffic_clicks.c", "caller_is_viewer(call->caller) ?", "false ?")], ["viewers' goals"]),
+     [("src/api/reports/traffic_clicks.c", ".sql = viewer ?", ".sql = viewer && false ?")], ["viewers' goals"]),
     ("viewer-filters-by-downloads", "a viewer's filter confirms a file's address",
      [("src/api/reports/traffic_clicks.c", "(c->on[ON_DOWNLOAD].len != 0 || traffic_wants", "(traffic_wants")],
      ["viewers' goals"]),
