@@ -98,7 +98,8 @@ def compare(title: str, sites: dict[str, Site], prepare: Callable[[Site], None])
 
 def run(build: pathlib.Path) -> None:
     subprocess.run(["scripts/npm-install", "build/console", "tests/console"], check=True)
-    programs = {"this": os.environ.get("TALLYMAN", str(build / "tallyman"))} | ({"baseline": BASELINE} if BASELINE else {})
+    programs = {"this": os.environ.get("TALLYMAN", str(build / "tallyman"))}
+    programs |= {"baseline": BASELINE} if BASELINE else {}
     with contextlib.ExitStack() as stack:
         sites = {f"{name}, {days} days": stack.enter_context(open_site(build, days, name, program))
                  for days in AGES for name, program in programs.items()}

@@ -86,7 +86,8 @@ def test_a_report_s_statement_can_be_run_for_an_earlier_period():
 def test_a_late_event_is_found_although_its_block_number_was_used_before():
     """A start continues after the highest block that is left. The pause keeps the job from finding the event."""
     def state(column):
-        return int(site.sql(f"SELECT argMax({column}, version) FROM {STORED} WHERE project = '{site.name}' AND is_state"))
+        own = f"project = '{site.name}' AND is_state"
+        return int(site.sql(f"SELECT argMax({column}, version) FROM {STORED} WHERE {own}"))
 
     def last_block(condition):
         return int(site.sql(f"SELECT max(toUInt64(splitByChar('_', _part)[3])) FROM {TABLE} WHERE {condition}"))
