@@ -101,7 +101,7 @@ def test_a_project_that_a_deletion_makes_too_small_loses_its_rows_without_a_list
     is_small = threading.Event()
 
     def rewrite(_, body):
-        return body.replace(b"sum(part_size) AS event_total", b"0 AS event_total") if is_small.is_set() else body
+        return body.replace(b"period.1 AS event_total", b"0 AS event_total") if is_small.is_set() else body
 
     with relayed_sites(workdir, rewrite) as (site,):
         event = fill(site)
@@ -143,7 +143,8 @@ def test_an_operator_s_deletion_reaches_the_reports():
         site = Site(server)
         fill(site)
         site.sql("ALTER TABLE tallyman.events_v2 DELETE WHERE distinct_id = 'ann' SETTINGS mutations_sync = 1")
-        wait_for(lambda: pages(site.traffic()) == ["/"])
+        # A working set can show the deletion before the job has noticed it.
+        wait_for(lambda: site.sql("SELECT count() FROM tallyman.sessions_v1 WHERE distinct_id = 'ann'") == "0")
         assert pages(site.check_at_once()) == ["/"]
 
 
