@@ -339,7 +339,7 @@ export function analyticsTests() {
     await server.drained();
     await open(`projects/journal/traffic?${WEEK}`);
     await see('stored without a daily ID');
-    await see('Segment and other events must send');
+    await see('A view has a country if it has a time zone');
     await audit('cookieless');
     const hint = async (id) => JSON.parse(await server.cli('analyze', 'traffic', id, '--from', '2025-03-24', '--to', '2025-03-30', '--json')).hint;
     assert.equal(await hint('site'), null);
