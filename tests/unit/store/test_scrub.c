@@ -404,5 +404,8 @@ int main(void)
     };
 
     log_set_level(LOG_ERROR);
+#ifdef __SANITIZE_THREAD__ /* a seed takes minutes there, and this case scrubs on threads too */
+    cmocka_set_test_filter("a_stop_at_any_step_ends_the_run");
+#endif
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
