@@ -113,35 +113,39 @@ static bool is_currency(struct slice sign, bool apart)
 
 static bool take_minus(struct slice *text)
 {
-    return take(text, SLICE("-")) || take(text, SLICE("\u2212"));
+    return take(text, SLICE("-")) || take(text, SLICE("\u2212")) || take(text, SLICE("\u2013"));
 }
 
-/* Takes text up to a space or a minus. */
+/* Takes text up to a space, a minus or a parenthesis. */
 static struct slice take_word(struct slice *text)
 {
     struct slice word = slice_of(text->ptr, 0);
 
-    for (struct slice next = *text; next.len > 0 && !take_space(&next) && !take_minus(&next);) {
+    for (struct slice next = *text;
+         next.len > 0 && next.ptr[0] != '(' && !take_space(&next) && !take_minus(&next);) {
         word.len++;
         next = *text = slice_from(*text, 1);
     }
     return word;
 }
 
+static bool has_cents(struct slice digits)
+{
+    return digits.len > 3 &&
+           (digits.ptr[digits.len - 3] == '.' || digits.ptr[digits.len - 3] == ',');
+}
+
 /* Accounting programs write 20.25-. Without cents, that can be a range, or a price in Japan. */
 static bool take_trailing_minus(struct slice digits, struct slice *after)
 {
-    bool has_cents =
-        digits.len > 3 && (digits.ptr[digits.len - 3] == '.' || digits.ptr[digits.len - 3] == ',');
-
-    return has_cents && take_minus(after);
+    return has_cents(digits) && take_minus(after);
 }
 
-/* Reads what stands before or after the digits: spaces, a minus, parentheses and one currency. */
+/* Reads what stands before or after the digits: spaces, a sign, parentheses and one currency. */
 static bool read_affixes(struct slice before, struct slice after, struct import_amount *out)
 {
     bool is_enclosed = after.len > 0 && after.ptr[after.len - 1] == ')' && has(before, '(');
-    bool is_prefix = false, apart = false;
+    bool has_plus = take(&before, SLICE("+")), is_prefix = false, apart = false;
 
     after.len -= is_enclosed;
     out->is_negative = !is_enclosed && take_trailing_minus(out->digits, &after);
@@ -163,6 +167,9 @@ static bool read_affixes(struct slice before, struct slice after, struct import_
         out->currency = after;
     } else if (after.len > 0) {
         return false;
+    }
+    if (has_plus && (out->is_negative || (out->currency.len == 0 && !has_cents(out->digits)))) {
+        return false; /* +49 can begin a phone number */
     }
     if (out->currency.len == 0) { /* (555) is no amount */
         return !is_prefix && (!is_enclosed || has(out->digits, '.') || has(out->digits, ','));
@@ -213,6 +220,25 @@ bool import_amount_read(struct slice cell, struct import_amount *out)
     out->may_be_a_code =
         is_bare && has(digits, ' ') && import_cell_span(digits, DIGITS " ") == digits.len;
     return (point || comma) && !(is_bare && is_ip_address(digits));
+}
+
+bool import_amount_is_placeholder(struct slice cell)
+{
+    if (slice_eq_fold(cell, SLICE("n/a")) || slice_eq_fold(cell, SLICE("na")) ||
+        slice_eq_fold(cell, SLICE("nan")) || slice_eq_fold(cell, SLICE("none")) ||
+        slice_eq(cell, SLICE("\u2014"))) {
+        return true;
+    }
+    struct slice sign = take_word(&cell);
+    while (take_space(&cell)) {
+    }
+    if (!take_minus(&cell)) {
+        return false;
+    }
+    while (take_space(&cell)) {
+    }
+    return sign.len > 0 ? cell.len == 0 && is_currency(sign, true)
+                        : cell.len == 0 || is_currency(cell, true);
 }
 
 bool import_amount_put(struct buf *out, const struct import_amount *amount, char mark)

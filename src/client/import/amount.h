@@ -19,6 +19,8 @@ struct import_amount {
 
 /* False unless the cell is a number with at least one of the two marks. */
 bool import_amount_read(struct slice cell, struct import_amount *out);
+/* Whether the cell stands for a missing amount, as n/a does, or for Excel's zero, as $- does. */
+bool import_amount_is_placeholder(struct slice cell);
 /* Appends the amount as a JSON number. False, with nothing appended, if it does not fit the mark.
  * With 0 for an unknown mark, only an amount without points and commas fits. */
 bool import_amount_put(struct buf *out, const struct import_amount *amount, char mark);

@@ -34,7 +34,7 @@ static void add_cell(struct import_marks_column *c, struct slice cell, char deli
         c->has_comma |= amount.mark == ',';
         c->has_sure_comma |= amount.mark == ',' && (delimiter != ',' || !amount.may_be_list);
         add_currency(&c->numbers, amount.currency);
-    } else {
+    } else if (!import_amount_is_placeholder(cell)) {
         c->others++;
         c->has_list |= import_cell_span(cell, "0123456789, ") == cell.len &&
                        memchr(cell.ptr, ',', cell.len) != nullptr;

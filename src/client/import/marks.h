@@ -8,8 +8,9 @@
 #include "os/text_file.h"
 
 struct import_numbers {
-    bool are_amounts; /* at least half of the cells are numbers, and none is a list such as 1,2,3 */
-    bool are_codes;   /* no number is written in another way than 602 123 456 */
+    /* At least half of the cells with a value are numbers, and none is a list such as 1,2,3. */
+    bool are_amounts;
+    bool are_codes; /* no number is written in another way than 602 123 456 */
     bool has_both_marks;
     char mark; /* '.' or ',', or 0 if the cells show neither or both */
     char currency[IMPORT_CURRENCY_BYTES], other_currency[IMPORT_CURRENCY_BYTES]; /* or empty */
