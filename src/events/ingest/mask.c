@@ -102,14 +102,33 @@ static size_t value_step(const struct spelling *s, const char *at, const char *e
     return (unsigned char)*at > ' ' && memchr("&#\"<>\\", *at, 6) == NULL;
 }
 
+/* `previous` and `name` are the names of two parameters, as in ?user=ann&pass=sunshine. */
+static bool follows_user_name(const struct spelling *s, struct slice previous, struct slice name)
+{
+    if (previous.len == 0) {
+        return false;
+    }
+    const char *start = previous.ptr + previous.len + s->equals.len, *at = start;
+    for (size_t step; (step = value_step(s, at, name.ptr, true)) > 0;) {
+        at += step;
+    }
+    return (size_t)(name.ptr - at) <= strlen("\\u0026") &&
+           secret_is_user_name(previous, slice_of(start, (size_t)(at - start)));
+}
+
 static bool find_parameters(const struct spelling *s, char *text, const char *end, bool overwrite)
 {
+    struct slice previous = {};
     bool found = false;
 
     for (char *at = text; (at = memchr(at, s->equals.ptr[0], (size_t)(end - at))) != NULL;) {
         struct slice name = begins_with(at, end, s->equals) ? name_before(s, text, at) : SLICE("");
         enum secret_kind kind = secret_kind_of(name);
 
+        if (kind == SECRET_PASSWORD_OR_TICKET && follows_user_name(s, previous, name)) {
+            kind = SECRET_PASSWORD;
+        }
+        previous = name.len > 0 ? name : previous;
         if (kind == SECRET_NONE) {
             at++;
             continue;

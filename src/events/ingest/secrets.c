@@ -6,6 +6,8 @@
 
 static constexpr size_t CODE_CHARS_MIN = 4;
 static constexpr size_t PIN_DIGITS_MAX = 8;
+static constexpr size_t POSTAL_CODE_DIGITS = 6;
+static constexpr size_t WIDTH_DIGITS_MAX = 4;
 static constexpr size_t PASSWORD_CHARS_MIN = 6;
 static constexpr size_t TOKEN_DIGITS_MIN = 6;
 static constexpr size_t TOKEN_CHARS_MIN = 8;
@@ -70,33 +72,58 @@ static bool names_password_field(struct slice stem)
                                        "pass_phrase", "pass-phrase"));
 }
 
-/* For the word "pass": as in pass, new_pass2 or user[pass], but not in bypass or season_pass. */
-static bool names_login_field(struct slice stem, const char *word)
+/* For the word "pass": as in pass or new_pass2, but not in bypass or season_pass. */
+static bool names_plain_field(struct slice stem, const char *word)
+{
+    return cut_ending(&stem, word) && field_stem(stem).len == 0;
+}
+
+/* Likewise, as in db_pass or user[pass]. */
+static bool names_account_field(struct slice stem, const char *word)
 {
     if (!cut_ending(&stem, word)) {
         return false;
     }
     struct slice name = field_stem(stem);
-    return name.len == 0 || cut_any_ending(&name, WORDS("user", "login", "account", "admin", "db"));
+    return cut_any_ending(&name, WORDS("user", "login", "account", "admin", "db"));
+}
+
+/* As in verification_ or reset, but not in preset_. */
+static bool ends_in_sign_in_word(struct slice text)
+{
+    (void)cut_any_ending(&text, WORDS("_", "-"));
+    return !cut_ending(&text, "preset") &&
+           cut_any_ending(&text, WORDS("verification", "verify", "confirmation", "activation",
+                                       "access", "sms", "mfa", "2fa", "reset", "recovery", "login",
+                                       "auth", "authorization"));
+}
+
+static bool names_sign_in_code(struct slice name)
+{
+    return cut_ending(&name, "code") && ends_in_sign_in_word(name);
+}
+
+#define PIN_CODE WORDS("pincode", "pin_code", "pin-code")
+
+/* Whether the text before "pin" says that it is a secret, as card_ or reset does. */
+static bool ends_in_pin_purpose(struct slice text)
+{
+    (void)cut_any_ending(&text, WORDS("_", "-"));
+    return ends_in_sign_in_word(text) || cut_any_ending(&text, WORDS("card", "security"));
 }
 
 static bool names_pin(struct slice stem)
 {
-    return names_login_field(stem, "pin") ||
-           cut_any_ending(&stem, WORDS("card_pin", "card-pin", "cardpin"));
+    return names_plain_field(stem, "pin") || names_account_field(stem, "pin") ||
+           (cut_ending(&stem, "pin") && ends_in_pin_purpose(stem));
 }
 
-/* As in verification_code or resetCode, but not in preset_code. */
-static bool names_sign_in_code(struct slice name)
+/* As in pincode, user[pin_code] or cardPinCode, but not in delivery_pincode. */
+static bool names_pin_code(struct slice stem)
 {
-    if (!cut_ending(&name, "code")) {
-        return false;
-    }
-    (void)cut_any_ending(&name, WORDS("_", "-"));
-    return !cut_ending(&name, "preset") &&
-           cut_any_ending(&name, WORDS("verification", "verify", "confirmation", "activation",
-                                       "access", "sms", "mfa", "2fa", "reset", "recovery", "login",
-                                       "auth", "authorization"));
+    return cut_any_ending(&stem, PIN_CODE) &&
+           (names_plain_field(stem, "") || names_account_field(stem, "") ||
+            ends_in_pin_purpose(stem));
 }
 
 /* As in totp, otpCode or user[otp_attempt]. */
@@ -130,14 +157,18 @@ enum secret_kind secret_kind_of(struct slice name)
         return SECRET_TOKEN;
     }
     const struct slice stem = field_stem(name);
-    if (names_password_field(stem)) {
+    if (names_password_field(stem) || names_account_field(stem, "pass") ||
+        names_account_field(stem, "pw")) {
         return SECRET_PASSWORD;
     }
     if (mentions_password(name)) {
         return SECRET_ABOUT_PASSWORD;
     }
-    if (names_login_field(stem, "pass") || names_login_field(stem, "pw")) {
+    if (names_plain_field(stem, "pass") || names_plain_field(stem, "pw")) {
         return SECRET_PASSWORD_OR_TICKET;
+    }
+    if (names_pin_code(stem)) {
+        return SECRET_CODE;
     }
     if (names_one_time_password(name) || names_pin(stem)) {
         return SECRET_ONE_TIME_PASSWORD;
@@ -266,6 +297,41 @@ static bool is_key_in_capitals(struct slice name, const struct shape *s)
     return s->length >= RANDOM_CHARS_MIN && !may_be_coupon && (s->count[DIGIT] > 0 || !is_words(s));
 }
 
+static bool is_pin(const struct shape *s)
+{
+    return s->count[DIGIT] == s->length && s->length >= CODE_CHARS_MIN &&
+           s->length <= PIN_DIGITS_MAX;
+}
+
+/* India's postal codes are called PIN codes too. They have six digits, and none begins with 0. */
+static bool is_secret_pin_code(struct slice stem, struct slice value, const struct shape *s)
+{
+    if (!is_pin(s) || !names_pin_code(stem)) {
+        return false;
+    }
+    return s->length != POSTAL_CODE_DIGITS || value.ptr[0] == '0' ||
+           (cut_any_ending(&stem, PIN_CODE) && ends_in_pin_purpose(stem));
+}
+
+/* For a short value of `pw`, such as 1280, 8.27, 300px or auto. */
+static bool may_be_width(struct slice value, const struct shape *s)
+{
+    if (s->count[DIGIT] == s->length) {
+        return s->length <= WIDTH_DIGITS_MAX && value.ptr[0] != '0';
+    }
+    (void)cut_any_ending(&value, WORDS("px", "auto"));
+    const struct shape rest = shape_of(value);
+    return rest.words == 0 && !rest.has_symbol;
+}
+
+bool secret_is_user_name(struct slice name, struct slice value)
+{
+    const struct shape s = shape_of(value);
+
+    return cut_any_ending(&name, WORDS("user", "username", "user_name", "uname", "login")) &&
+           name.len == 0 && s.count[DIGIT] < s.length && !is_flag(value);
+}
+
 bool secret_is_value(enum secret_kind kind, struct slice name, struct slice value)
 {
     const struct shape s = shape_of(value);
@@ -279,8 +345,9 @@ bool secret_is_value(enum secret_kind kind, struct slice name, struct slice valu
         return s.count[SMALL] + s.count[SEPARATOR] < s.length && !is_flag(value);
     case SECRET_PASSWORD_OR_TICKET:
         /* `pw` names no ticket, but a short value can be a page's width. */
-        if (names_login_field(field_stem(name), "pw")) {
-            return s.length >= PASSWORD_CHARS_MIN && !is_flag(value);
+        if (names_plain_field(field_stem(name), "pw")) {
+            return s.length >= CODE_CHARS_MIN && !is_flag(value) &&
+                   (s.length >= PASSWORD_CHARS_MIN || !may_be_width(value, &s));
         }
         return s.length >= PASSWORD_CHARS_MIN &&
                (s.has_symbol || s.has_odd_number ||
@@ -288,8 +355,7 @@ bool secret_is_value(enum secret_kind kind, struct slice name, struct slice valu
     case SECRET_ONE_TIME_PASSWORD:
         /* `pin` also names a place on a map, or a picture by its long ID. */
         if (names_pin(field_stem(name))) {
-            return s.count[DIGIT] == s.length && s.length >= CODE_CHARS_MIN &&
-                   s.length <= PIN_DIGITS_MAX;
+            return is_pin(&s);
         }
         return s.length >= CODE_CHARS_MIN && (s.count[DIGIT] > 1 || is_jumble(&s) || looks_random);
     case SECRET_TOKEN:
@@ -300,6 +366,9 @@ bool secret_is_value(enum secret_kind kind, struct slice name, struct slice valu
     case SECRET_SIGNATURE:
         return looks_random;
     case SECRET_CODE:
+        if (is_secret_pin_code(field_stem(name), value, &s)) {
+            return true;
+        }
         return s.count[CAPITAL] + s.count[DIGIT] == s.length ? is_key_in_capitals(name, &s)
                                                              : looks_random && !is_words(&s);
     case SECRET_NONE:

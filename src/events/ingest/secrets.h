@@ -21,6 +21,8 @@ enum secret_kind : unsigned char {
 enum secret_kind secret_kind_of(struct slice name);
 /* Otherwise the value ends at the first character that base64 and percent escapes lack. */
 bool secret_has_any_characters(enum secret_kind kind);
+/* Whether the parameter names a user, as a sign-in form does just before the password. */
+bool secret_is_user_name(struct slice name, struct slice value);
 bool secret_is_value(enum secret_kind kind, struct slice name, struct slice value);
 
 #endif

@@ -37,15 +37,35 @@ ONCE_STORED = [
       for value in ("hunter2", "sunshine")),
     *(f"/?{name}=<{value}>&a=1" for name in ("pin", "PIN", "login_pin", "card_pin", "user%5Bpin%5D", "pin_confirm")
       for value in ("4821", "48213907")),
-    "/?next=%2F%3Fpin%3D<4821>%26pw%3D<hunter2>"]
+    "/?next=%2F%3Fpin%3D<4821>%26pw%3D<hunter2>",
+    *(f"/?{name}=<{value}>&a=1" for name in ("pin_code", "pincode", "pinCode", "user[pin_code]", "pincode_confirm")
+      for value in ("4821", "48213", "048213", "48213907")),
+    *(f"/?{name}=<482139>" for name in (
+        "card_pin_code", "loginPinCode", "sms_pincode", "security_pin", "verification_pin", "resetPin")),
+    *(f"/?pw=<{value}>&a=1" for value in ("love", "admin", "abc1", "12345", "0815", "12%2134")),
+    *(f"/?{name}=<sunshine>" for name in ("user_pass", "user%5Bpass%5D", "loginPass", "admin_pass", "db_pass")),
+    *(f"/?{name}=ann&pass=<sunshine>&a=1" for name in ("user", "userName", "user_name", "uname", "login")),
+    "/?user=ann%40b.example&amp;pass=<sunshine>", "/?next=%2F%3Fuser%3Dann%26pass%3D<sunshine>", "/?user_pw=<1234>"]
 # The nearest honest values of those names.
 KEPT = ["/?pin=1", "/?pin=482", "/?pin=true", "/?pin=GPIO17", "/?pin=52.5200,13.4050", "/?pin=99360735500167749",
         "/?pin=14-21-103-030", "/?spin=4821", "/?map_pin=4821", "/?pin_id=4821", "/?pincode=560001", "/?pw=1280",
-        "/?pw=1", "/?pw=reset", "/?kpw=hunter2", "/?pwa=standalone"]
+        "/?pw=1", "/?pw=reset", "/?kpw=hunter2", "/?pwa=standalone", "/?pw=A4", "/?preset_pin=4821",
+        *(f"/?{name}={value}" for name in ("pin_code", "pinCode", "user[pincode]", "new_pincode")
+          for value in ("110001", "900056", "560+001", "560%20001", "560001,560002", "560", "all")),
+        "/?delivery_pincode=5600", "/?spin_code=4821"]
 # These are no secrets, but only a guess could tell them from one.
 LOST = ["/?reset_password=<success>", "/?sortKey=<BLACKFRIDAY2026SALE>", "/?code=<BLACKFRIDAY2026SALEFORALL>",
-        "/?page_token=<100000>", "/?barcode=<0012345678905123>", "/?pin=<560001>", "/?pw=<forgot>"]
-URLS = [*ONCE_STORED, *KEPT, *LOST, "/?pw=changed", "/?show_passphrase=1", "/?passphrase_length=24",
+        "/?page_token=<100000>", "/?barcode=<0012345678905123>", "/?pin=<560001>", "/?pw=<forgot>",
+        "/?pw=<sent>", "/?pincode=<5600>", "/?pincode=<94103>", "/?user_pass=<annual>", "/?user=ann&pass=<annual>"]
+# These are secrets, but they look exactly like a postal code, a page's width or a ticket.
+MISSED = ["/?pin_code=482139", "/?pw=1234", "/?pw=abc", "/?pass=sunshine", "/?new_pass=sunshine",
+          "/?email=ann%40b.example&pass=sunshine"]
+URLS = [*ONCE_STORED, *KEPT, *LOST, *MISSED, "/?user=ann&pw=<1234>", f"/?pincode=<{TOKEN}>",
+        f"/?card_pin_code=<{TOKEN}>", *(f"/?pw={value}" for value in ("300px", "8.27", "100%25", "auto", "false")),
+        *(f"/?{before}pass=annual" for before in (
+            "", "current_", "email=ann%40b.example&", "user=42&", "user=&", "login=true&", "user=ann&plan=pro&",
+            "for_user=ann&", "user=ann then open /?")),
+        "/?pw=changed", "/?show_passphrase=1", "/?passphrase_length=24",
         *(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
         *(f"/?{name}={value}" for name in ("code", "promoCode", "order[coupon_code]") for value in (
             "BLACKFRIDAY2026SALE", "XK7Q2M9PLW4ZT8RV", "BLACKFRIDAY2026SALEFORAL", "482913", "4006381333931")),
