@@ -59,6 +59,8 @@ struct put_file {
     bool is_unrecorded; /* its row belongs to a running command, and stays as it is */
     bool is_fresh;      /* this command has sent it, so its delivery cannot be an old one */
     bool was_deleted;   /* its record is of a deleted upload; it may have been stored again since */
+    bool was_touched;   /* since its upload was accepted, so its row must not stay accepted */
+    bool was_lost;      /* it was sent before, and the server or the destination lacked it */
     bool was_sent;      /* this command has made or continued its upload */
 };
 

@@ -107,10 +107,11 @@ static void recheck(const struct put_job *j, struct put_file *file)
 static void count_results(struct put_job *j)
 {
     const char *verb = j->options->server.verb;
-    size_t skipped = 0;
+    size_t skipped = 0, lost = 0;
 
     for (const struct put_file *f = j->files.item; f < j->files.item + j->files.count; f++) {
         skipped += f->verdict == PUT_DONE && !f->was_sent && !f->is_forced;
+        lost += f->was_lost;
         j->deleted += f->verdict == PUT_WITHHELD;
         j->failed += f->verdict == PUT_FAILED;
         j->is_all_saved = j->is_all_saved && (f->verdict != PUT_FAILED || f->is_unfinished);
@@ -123,8 +124,8 @@ static void count_results(struct put_job *j)
         output_error(verb, "skipped %zu of %zu files, which were sent before and have not changed",
                      skipped, j->files.count);
     }
-    if (j->lost > 0) {
-        output_error(verb, "%zu of the files that were sent before had gone missing %s", j->lost,
+    if (lost > 0) {
+        output_error(verb, "%zu of the files that were sent before had gone missing %s", lost,
                      j->verified ? "at the destination" : "on the server");
     }
     if (j->deleted > 0) {

@@ -57,7 +57,6 @@ struct put_job {
     const char *last_unknown; /* the text of the last PUT_UNKNOWN */
     const char *last_why;     /* and of the last that was printed */
     size_t unnamed; /* files that failed for a reason that was printed for an earlier one */
-    size_t lost;    /* files that were sent before, and that the server or destination lacks */
 
     /* ---- the result ---- */
     size_t failed;      /* files without a receipt that another attempt may finish */

@@ -139,6 +139,13 @@ static bool take_receipt(struct put_job *j, struct put_file *file, struct slice 
     return valid;
 }
 
+/* With receipt_after = verified, this also happens while a file is delivered again. */
+static bool is_withheld(struct slice answer)
+{
+    return json_field_is(answer, "state", "unavailable") &&
+           slice_starts(json_raw_or_empty(answer, "message"), SLICE("the receipt is withheld"));
+}
+
 /* False if the server has yet to look for it at the destination. */
 static bool judge(struct put_job *j, bool by_name, struct put_file *file, struct slice answer)
 {
@@ -150,7 +157,7 @@ static bool judge(struct put_job *j, bool by_name, struct put_file *file, struct
         return true;
     }
     if (json_field_is(answer, "state", "absent")) {
-        j->lost += !by_name && file->verdict == PUT_UNCHANGED;
+        file->was_lost = file->was_lost || (!by_name && !file->is_fresh);
         file->verdict = by_name || file->is_forced ? PUT_SEND : PUT_UNASKED;
         file->has_upload = false;
         return true;
@@ -161,6 +168,10 @@ static bool judge(struct put_job *j, bool by_name, struct put_file *file, struct
     if (json_field_is(answer, "state", "deleted")) {
         file->verdict = PUT_DELETED;
         file->was_deleted = !by_name && !file->is_forced;
+    } else if (j->verified && is_withheld(answer)) {
+        file->is_fresh = false; /* so that it is asked about again, which yields its receipt */
+        file->verdict = PUT_PENDING;
+        return true;
     } else if (!take_receipt(j, file, answer)) {
         set_unknown(j, file, "the server cannot confirm it", answer);
         return true;
@@ -169,7 +180,7 @@ static bool judge(struct put_job *j, bool by_name, struct put_file *file, struct
     } else if (slice_eq(destination, SLICE("pending"))) {
         const bool is_missing = json_member(answer, SLICE("message"), &(struct slice){});
 
-        j->lost += is_missing && file->verdict != PUT_PENDING && !file->was_sent;
+        file->was_lost = file->was_lost || (is_missing && !file->was_sent);
         file->is_fresh = file->is_fresh && !is_missing; /* its status is of the lost delivery */
         file->verdict = PUT_PENDING;
     } else if (destination.len == 0 && file->is_fresh) {

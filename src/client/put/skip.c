@@ -15,6 +15,16 @@ constexpr size_t NAMES_BYTES_MAX = 100'000; /* as JSON; the server takes 256 KiB
 
 /* ---- by records ---- */
 
+/* A file that is gone has not changed. */
+static bool differs_from_stamp(const struct put_file *file, const char *stamp)
+{
+    char path[TUS_PATH_MAX];
+    struct os_file_stamp now;
+
+    return put_path_in(file->folder->path, file->name, path) && os_file_stamp(path, &now) == 0 &&
+           !os_file_stamps_match(now.text, stamp);
+}
+
 static void take_row(struct put_job *j, struct put_file *file, const struct put_row *row)
 {
     bool is_running = row->command != 0 && !put_state_lock_command(j->state, row->command);
@@ -36,6 +46,7 @@ static void take_row(struct put_job *j, struct put_file *file, const struct put_
         return;
     } else if (file->is_forced && !j->verified) {
         file->has_upload = true; /* its upload yields the receipt, and needs no key */
+        file->was_touched = differs_from_stamp(file, row->stamp);
     } else {
         file->verdict = PUT_UNCHANGED;
         file->object_id = put_files_keep(&j->files, slice_cstr(row->object_id));

@@ -327,12 +327,12 @@ int put_state_read(struct put_state *s, const struct put_file *file, struct put_
 int put_state_want(struct put_state *s, const struct put_file *file, size_t position,
                    bool continues, struct err *e)
 {
-    return sql_each_prepared(s->want,
-                             SQL_ARGS(ROW_OF(file), SQL_INT(continues), SQL_INT(s->command),
-                                      SQL_INT((int64_t)position), SQL_INT(file->is_forced),
-                                      SQL_INT(s->verified), SQL_INT(file->may_be_link),
-                                      SQL_INT(s->verified || put_file_is_unconfirmed(file))),
-                             nullptr, nullptr, e);
+    return sql_each_prepared(
+        s->want,
+        SQL_ARGS(ROW_OF(file), SQL_INT(continues), SQL_INT(s->command), SQL_INT((int64_t)position),
+                 SQL_INT(file->is_forced), SQL_INT(s->verified), SQL_INT(file->may_be_link),
+                 SQL_INT(s->verified || file->was_touched || put_file_is_unconfirmed(file))),
+        nullptr, nullptr, e);
 }
 
 /* ---- the queue ---- */

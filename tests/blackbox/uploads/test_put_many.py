@@ -109,6 +109,16 @@ def test_resume_sends_a_file_that_changed_since_its_receipt(sender):
     assert len(fake.accepted) == 7 and fake.accepted[6].data.rstrip() == b"content X" and sender.left() == []
 
 
+def test_resume_keeps_waiting_for_a_changed_file_that_it_could_not_send(sender):
+    with FakeTus() as fake:
+        files, _ = interrupt_third_of_six(sender, fake)
+        files[0].write_bytes(b"content X")
+        fake.faults = [("POST", Tweak(lambda reply: reply))] * 3 + [("POST", Instead(507))]
+        assert sender.run("resume").returncode == 1 and len(fake.accepted) == 6
+        assert sender.run("resume").returncode == 0
+    assert fake.accepted[-1].data == b"content X" and sender.left() == []
+
+
 def meanwhile(action):
     def change(reply):
         action()

@@ -4,6 +4,7 @@ import os
 import random
 import shutil
 import subprocess
+import threading
 import time
 import urllib.parse
 from types import SimpleNamespace
@@ -168,6 +169,24 @@ def test_the_status_of_an_old_delivery_confirms_nothing(workdir, answers, has_re
     assert ("receipt" in receipts(result)[1], result.returncode) == (has_receipt, 0 if has_receipt else 1)
 
 
+# What a slow lookup says, in turn, about a file that was sent before
+@pytest.mark.parametrize("answers", [
+    [{"destination": "unchecked"}, {"state": "absent"}],
+    [MISSING, {"destination": "unchecked"}, MISSING, {"destination": "present"}]])
+def test_a_missing_file_is_counted_once_however_long_the_lookup_takes(workdir, answers):
+    sender, answers = Sender(workdir), list(answers)
+    (folder := workdir / "scans").mkdir()
+    (folder / "a").write_bytes(b"a")
+    with FakeTus() as fake:
+        assert sender.put(fake, folder).returncode == 0
+        (old,), usual = fake.uploads, fake.confirm
+        fake.faults = [("GET", Instead(200, b'{"delivery":{"state":"verified"}}'))] * 3
+        fake.confirm = lambda question: usual(question) if question.get("object_ids") != [old] else Reply(
+            200, {"files": [{"state": "accepted", "receipt": fake.uploads[old].receipt, **answers.pop(0)}]})
+        result = sender.put(fake, "--verified", folder)
+    assert result.returncode == 0 and b": 1 of the files that were sent before had gone missing" in result.stderr
+
+
 def test_another_file_under_the_name_is_not_taken_for_it(world, workdir):
     sender, place = in_directory(world, workdir)
     ids = sender.send("--verified")
@@ -316,6 +335,27 @@ def test_a_bucket_is_listed(bucket):
                    listing_is(200, b"<html>")):
         bucket.intercept(answer)
         assert sender.send("--verified", code=1) == dict.fromkeys(ids, "failed") and "PUT" not in bucket.requests
+
+
+def test_a_receipt_that_is_withheld_again_is_waited_for(bucket):
+    sender, server = bucket.sender, bucket.sender.world.server
+    server.cli("project", "set", "p", "--receipt-after=verified", check=0)
+    sender.write("new", b"new")
+    ids = sender.send("--verified")
+    bucket.store.delete(key := f"{ids['new']}/new")
+    go = threading.Event()
+    bucket.intercept(lambda request: request.command == "PUT" and not go.wait(HANG_SECONDS))
+    server.cli("park", "retry", ids["new"], check=0)
+    wait_for(lambda: server.get(f"/api/v1/receipts/{ids['new']}").status == 503)
+    with sender.start("put", "p", *sender.server_options, "--verified", sender.folder) as process:
+        try:
+            assert b"; waiting" in process.stderr.readline()
+            go.set()
+            process.wait(HANG_SECONDS)
+        finally:
+            go.set()
+            process.kill()
+    assert process.returncode == 0 and bucket.store.get(key) == b"new"
 
 
 def test_a_large_bucket_is_listed_in_pages(bucket):
