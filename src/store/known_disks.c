@@ -207,8 +207,12 @@ void known_disk_name(const char *data, const char *dir)
 static bool load_settled(const char *data, const char *dir, struct record *out)
 {
     char key[sizeof "files in " + OS_PATH_BYTES];
+    size_t length = strlen(dir);
 
-    (void)snprintf(key, sizeof key, "files in %s", dir);
+    while (length > 1 && dir[length - 1] == '/') { /* the same destination, as in place.h */
+        length--;
+    }
+    (void)snprintf(key, sizeof key, "files in %.*s", (int)length, dir);
     return load(data, key, out);
 }
 

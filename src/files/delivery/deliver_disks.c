@@ -113,17 +113,19 @@ static int hold_idle_project(struct deliver *d, const struct disk_directory *dir
     return r;
 }
 
-static int accept_disk(struct deliver *d, const struct disk_directory *dir, struct err *e)
+int deliver_disks_accept(struct deliver *d, const char *directory, const struct disk_sighting *disk,
+                         struct err *e)
 {
     char shown[DELIVER_SHOWN_MAX];
     int64_t packages = 0;
-    int r = dir->disk.replaced ? recheck_directory(d->index, dir->path, &packages, e) : 0;
+    int r = disk->replaced ? recheck_directory(d->index, directory, &packages, e) : 0;
 
     if (r == 0) {
-        known_disk_settle(d->options->data, dir->path, &dir->disk);
+        atomic_fetch_add(&d->disks.replacements, disk->replaced);
+        known_disk_settle(d->options->data, directory, disk);
     }
     if (packages > 0) {
-        deliver_shown(shown, dir->path);
+        deliver_shown(shown, directory);
         log_line(LOG_WARN, "deliver",
                  "%s is on a new disk; local copies to look for there, and to send again: %lld",
                  shown, (long long)packages);
@@ -141,7 +143,8 @@ static int end_round(struct deliver *d, struct err *e)
     d->news = delivery_index_release_holds_of(d->index, NO_PACKAGE) || d->news;
     for (struct disk_directory *dir = disks->directories; r == 0 && dir != nullptr;
          dir = dir->next) {
-        r = dir->finding == DISK_OTHER ? hold_idle_project(d, dir, e) : accept_disk(d, dir, e);
+        r = dir->finding == DISK_OTHER ? hold_idle_project(d, dir, e)
+                                       : deliver_disks_accept(d, dir->path, &dir->disk, e);
     }
     free_directories(disks);
     return r;

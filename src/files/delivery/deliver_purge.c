@@ -48,6 +48,8 @@ static int purge_begin(struct deliver_slot *s, bool *run, struct err *e)
     (void)e;
     deliver_job_begin(s);
     s->retention_end_ms = RETENTION_NEVER;
+    s->disk = (struct disk_sighting){};
+    s->disk_replacements = atomic_load(&s->d->disks.replacements);
     *run = true;
     for (size_t i = 0; *run && i < DELIVER_SLOTS_MAX; i++) {
         const struct deliver_slot *other = s->d->slot[i];
@@ -176,21 +178,22 @@ static enum purge_outcome decide_restored(struct deliver_slot *s, const struct o
                                                                                  : PURGE_KEPT;
 }
 
-/* On a new disk that deliver_disks.c has yet to notice, every file is missing. */
+/* On a new disk, every file is missing. deliver_disks.c may have yet to notice it, or have done so
+ * during this check, and it examines only the directories that projects have now. */
 static bool was_collected(struct deliver_slot *s, const struct owner *owner)
 {
-    const char *directory = owner->settings.directory;
-    struct disk_sighting disk = {};
+    const char *directory = s->work.plan.to.directory;
 
     if (!s->verdict.missing || !owner->policy.consumers_remove) {
         return false;
     }
-    if (owner->has_settings && directory[0] != '\0' && !has_other_place(s, owner)) {
-        atomic_store(&s->checking, true);
-        (void)known_disk_sight(s->d->options->data, directory, &disk);
-        atomic_store(&s->checking, false);
+    if (directory[0] == '\0') {
+        return true;
     }
-    return !disk.replaced;
+    atomic_store(&s->checking, true);
+    (void)known_disk_sight(s->d->options->data, directory, &s->disk);
+    atomic_store(&s->checking, false);
+    return !s->disk.replaced && atomic_load(&s->d->disks.replacements) == s->disk_replacements;
 }
 
 /* PURGE_DONE: the local copy may be deleted now. */
@@ -352,7 +355,10 @@ static int purge_done(struct deliver_slot *s, bool *again, struct err *e)
     bool resend = s->purge == PURGE_RESEND || (requested && s->purge == PURGE_KEPT);
     log_line(LOG_WARN, "deliver", "%.*s: %s: %s", DELIVER_SHORT_ID, label,
              resend ? "sending it again" : "cannot remove the local copy yet", shown);
-    return resend ? redeliver(s, cause, e) : postpone(s, cause, e);
+    int r = resend ? redeliver(s, cause, e) : postpone(s, cause, e);
+    return r == 0 && s->disk.replaced
+               ? deliver_disks_accept(s->d, s->work.plan.to.directory, &s->disk, e)
+               : r;
 }
 
 const struct deliver_step deliver_purge_step = {purge_begin, purge_run, purge_done};

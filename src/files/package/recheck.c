@@ -112,13 +112,13 @@ int recheck_begin(struct delivery_index *ix, const char *data, struct err *e)
 int recheck_directory(struct delivery_index *ix, const char *directory, int64_t *packages,
                       struct err *e)
 {
-    int r = sql_run(ix->db,
-                    MARK(" AND rtrim(iif(json_valid(plan), plan ->> 'directory', ''), '/')"
-                         " = rtrim(?1, '/')"),
-                    SQL_ARGS(SQL_TEXT(slice_cstr(directory))), e);
+    static const char mark[] =
+        MARK(" AND rtrim(iif(json_valid(plan), plan ->> 'directory', ''), '/') = rtrim(?1, '/')");
+    int r = delivery_index_begin(ix, e);
 
+    r = r != 0 ? r : sql_run(ix->db, mark, SQL_ARGS(SQL_TEXT(slice_cstr(directory))), e);
     *packages = r == 0 ? sqlite3_changes64(ix->db) : 0;
-    return r;
+    return delivery_index_end(ix, r, e);
 }
 
 /* The purge is scheduled first, so that a crash between the two leaves the check due. */

@@ -27,7 +27,7 @@ int recheck_resend(struct delivery_index *ix, const char *data, const char *obje
                    int64_t now_ms, struct err *e) MUST_CHECK;
 /* Marks the packages if the check was requested. Call it before any purge starts. */
 int recheck_begin(struct delivery_index *ix, const char *data, struct err *e) MUST_CHECK;
-/* Marks the packages that were delivered to this directory, and counts them. */
+/* Durably marks the packages that were delivered to this directory, and counts them. */
 int recheck_directory(struct delivery_index *ix, const char *directory, int64_t *packages,
                       struct err *e) MUST_CHECK;
 /* Records a failed check, which is repeated at due_ms. */

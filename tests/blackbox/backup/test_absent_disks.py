@@ -1,12 +1,15 @@
 """Backups and file destinations notice a disk that is not mounted, and nothing else."""
+import datetime
 import shutil
 import subprocess
+import time
 
 import pytest
 from backup_kit import problems
 from file_delivery import running
 from file_steps import delivered, problems as problems_of, restore
 from file_systems import mounts  # noqa: F401
+from tracer import wrapper
 from waiting import wait_for
 
 pytestmark = [pytest.mark.privileged, pytest.mark.no_engine]
@@ -206,19 +209,52 @@ def test_a_new_disk_gets_the_local_copies_without_an_upload(world, restarts):
     assert not (place / deleted.id).exists() and not (elsewhere / other.id).exists()
 
 
-def test_a_new_disk_is_not_taken_for_consumers_that_removed_everything(world):
+def name_directory_before_delivery_starts(world, directory):
+    world.server.args.append("--no-deliver")
+    world.server.start()
+    world.cli("project", "set", "films", "--directory", directory)
+    assert world.server.stop() == 0
+    world.server.args.remove("--no-deliver")
+
+
+def test_a_new_disk_is_noticed_after_its_directory_is_named_with_a_final_slash(world):
+    place = world.mounts.mount(world.workdir / "films", world.mounts.image("old"))
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key")
+    file = delivered(world, place)
+    wait_for(lambda: len(list((world.data / "disks").glob("[!.]*"))) == 2, "both records of the disk")
+    assert world.server.stop() == 0
+    world.mounts.unmount(place)
+    world.mounts.mount(place, world.mounts.image("new"))
+    (place / "new-disk").touch()
+    name_directory_before_delivery_starts(world, f"{place}/")
+    world.server.start()
+    wait_for((place / file.id).exists)
+    world.check_delivered(file, place)
+
+
+@pytest.mark.parametrize("case", ["plain", "slow check", "named with a slash", "moved to a subfolder"])
+def test_a_new_disk_is_not_taken_for_consumers_that_removed_everything(world, case):
     place = world.mounts.mount(world.workdir / "films", world.mounts.image("old"))
     world.cli("project", "create", "films", "--directory", place, "--no-require-key", "--consumers-remove")
     file = delivered(world, place)
     world.cli("sinks", "pause")
     world.cli("project", "set", "films", "--retention", "1s")
+    due = datetime.datetime.fromisoformat(wait_for(lambda: world.local(file).get("purge_after")))
+    wait_for(lambda: time.time() > due.timestamp() + 1, "a purge that is due")
     assert world.server.stop() == 0
     world.mounts.unmount(place)
     world.mounts.mount(place, world.mounts.image("new"))
-    (place / "new-disk").touch()
+    (place / "v2").mkdir()
+    if case == "slow check":  # the disk is noticed while the file is being looked for
+        world.server.wrapper = wrapper(world.workdir / "trace", "openat:delay_exit=1000000",
+                                       paths=[place / file.id / file.name], calls="openat")
+    elif case != "plain":
+        name_directory_before_delivery_starts(world, f"{place}/" if "slash" in case else place / "v2")
     world.cli("sinks", "resume")
     world.server.start()
-    wait_for(lambda: "change of disk" in problems_of(world, place).get("file_copy_missing", ""))
+    wait_for(lambda: "change of disk" in problems_of(world, place).get("file_copy_missing", "")
+             or world.local(file).get("purged_at"))
+    assert not world.local(file).get("purged_at")
     world.wait_kept(file, "is missing")
     world.cli("sinks", "resume", "--reviewed")
     world.wait_purged(file)
