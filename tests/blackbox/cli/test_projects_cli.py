@@ -15,6 +15,7 @@ import uuid
 import pytest
 
 from capture_kit import Door, assert_sound, environment, serving
+from command_line import on_terminal
 from conftest import BINARY, SCRATCH, Server, tallyman
 from fake_clickhouse import Error
 from waiting import HANG_SECONDS, wait_for
@@ -134,6 +135,22 @@ def test_project_errors(cli, project):
         cli(*words, want=2)
     result = tallyman("project")
     assert result.returncode == 2 and result.stderr
+
+
+def test_revoke_names_the_key_on_a_terminal(door, project, cli, workdir):
+    def created(name, *words):
+        return json.loads(cli("key", "create", *words, "--name", name, "--json"))
+
+    own, other = (created(name, project.name, "--scopes", "project:manage") for name in ("own", "other"))
+    remote = "--url", f"http://127.0.0.1:{door.server.port}", "--token-file", token_file(workdir / "t", own["token"])
+    for key, words in ((other, (project.name, *cli.words)), (own, (project.name, *remote)),
+                       (created("admin", "--instance"), ("--instance", "--yes", *cli.words))):
+        with open(workdir / "out", "w+b") as piped:
+            shown = on_terminal([BINARY, "key", "revoke", *words, key["id"]], False, piped)
+        assert shown == (0, f"tallyman key: key {key['id']} ({key['name']}) is revoked\r\n".encode())
+        assert (workdir / "out").read_bytes() == b""
+    code, shown = on_terminal([BINARY, "key", "revoke", project.name, "999999", *cli.words])
+    assert code == 1 and shown.count(b"\n") == 1 and b"not_found" in shown
 
 
 def test_keys(door, project, cli):
