@@ -21,17 +21,18 @@ const PAGES = [
   ['&params=', '/c.php?p=12', '/c.php'],
 ]
 
-// The link's query, its referrer, and the source, medium and campaign of the view.
+// The link's query, its referrer, and the source, medium and campaign of the view. Viewers see nothing that follows ref=.
 const TAGS = [
-  ['ref=producthunt', '', 'producthunt'],
-  ['ref=My-blog.example', 'https://news.example/', 'My-blog.example'],
-  ['ref=partner', 'https://notshop.example/', 'partner'],
-  [`ref=${'a'.repeat(40)}`, '', 'a'.repeat(40)],
+  ...['producthunt', 'hacker_news', 'Hacker-News', 'newsletter', 'My-blog.com', 'letter.ghost.io'].map((ref) => [`ref=${ref}`, '', ref]),
+  ['ref=blog.de', 'https://www.blog.de/', 'blog.de'],
+  ...['ann', 'ann.smith', 'ann_smith', 'ann-smith', 'ann.li', 'tom.green', 'twitter_ann', 'ann.comer'].map((ref) => [`ref=${ref}`, '', `ref=${ref}`]),
+  ['ref=ann', 'https://channel.example/', 'ref=ann'],
+  ['ref=partner', 'https://notshop.example/', 'ref=partner'],
+  [`ref=${'a'.repeat(40)}`, '', `ref=${'a'.repeat(40)}`],
   [`ref=${'a'.repeat(34)}private`, ''],
   ['ref=private%40example.org', ''],
   ['ref=private7Zk3', ''],
   ['ref=refs/heads/private', ''],
-  ['ref=private_invitation', ''],
   ['href=private&ref=', ''],
   ['ref=private', `${SITE}/`],
   ['ref=private', 'https://app.shop.example:8443/'],
@@ -97,6 +98,17 @@ standalone('site script: it takes pages and campaigns from a link, and counts a 
     const view = await open(`/tags?${query}`, referrer)
     tags.push([query, view.utm_source, view.utm_medium, view.utm_campaign])
   }
+  await server.cli('wait')
+  const { token: viewer } = JSON.parse(await server.cli('key', 'create', 'shop', '--scopes', 'reports:read', '--json'))
+  const day = (offset) => new Date(Date.now() + offset * 864e5).toJSON().slice(0, 10)
+  const shown = await (await fetch(`${server.url}/api/v1/projects/shop/trend`, {
+    method: 'POST', headers: { authorization: `Bearer ${viewer}`, 'content-type': 'application/json' },
+    body: JSON.stringify({ from: day(-1), to: day(1), event: '$pageview', breakdown: 'utm_source', limit: 100 }),
+  })).json()
+  options = ''
+  await open('/?p=12#/tab')
+  await tab.evaluate("history.pushState(null, '', '/?p=13')")
+  const next = await until('the next view is sent', () => sent.find(({ properties }) => properties.$current_url.endsWith('p=13')))
   const before = sent.length
   for (const id of ['name', 'note', 'send', 'help']) await tab.click(`#${id}`)
   await tab.fill('#name', 'Ann')
@@ -104,7 +116,12 @@ standalone('site script: it takes pages and campaigns from a link, and counts a 
   await tab.evaluate("tallyman.push(['track', 'done'])")
   await until('the last event is sent', () => sent.some(({ event }) => event === 'done'))
 
-  assert.deepEqual({ pages: pages.map(({ value }) => value).sort(), tags, events: sent.slice(before).map(({ event }) => event).sort() }, {
+  assert.deepEqual({
+    pages: pages.map(({ value }) => value).sort(), tags, events: sent.slice(before).map(({ event }) => event).sort(),
+    shown: new Set(shown.totals.map(({ value }) => value)), left: next.properties.$prev_pageview_pathname,
+  }, {
+    shown: new Set(TAGS.map(([, , source = '']) => source.replace(/^ref=.*/, 'ref=:id'))),
+    left: '/?p=12',
     pages: PAGES.map(([, , page]) => page).sort(),
     tags: TAGS.map(([query, , source, medium, campaign]) => [query, source, medium, campaign]),
     events: ['done', 'help', 'signup'],

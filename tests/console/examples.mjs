@@ -169,9 +169,12 @@ export function exampleTests() {
     await shows(offered, ['Scroll depth', 'Outbound links', 'Downloads']);
     await example('Scroll depth', ['Page that was left', 'Mean', 'Persons', 'Events', 'Values'], { '/': '25%', '/pricing': '100%' });
     await example('Outbound links', ['Outbound link', 'Events', 'Persons'],
-      { 'https://partner.example/offer': '2', 'https://cdn.example/app.ZIP?v=2': '1' });
+      { 'https://partner.example/offer': '2' });
     await example('Downloads', ['Downloaded file', 'Events', 'Persons'],
       { '/files/guide.pdf': '2', '/files/terms.pdf': '1', 'https://cdn.example/app.ZIP': '1' });
+    await page.getByRole('combobox', { name: 'Event', exact: true }).selectOption('$pageview');
+    await shows(column(1), ['$pageview']);
+    assert.match(page.url(), /\?(?!.*download).*days=7/, "the example's filter and breakdown go with its event");
   });
 
   test('the web vitals of posthog-js have their page and a rating', async (t) => {

@@ -4,8 +4,9 @@
 replaceRegexpOne({{marked page}}, '^\x01', '')
 
 -- A campaign tag or an event's name with an email address becomes :id. So does a screen's name, which has no slash before it.
+-- The site script writes ref= before a source that can be a person's name.
 -- name: text for viewers
-replaceRegexpOne(text, '(?s)^.*{{email address}}.*', ':id')
+replaceRegexpOne(text, '(?s)^(?:(ref=)|.*{{email address}}).*', '\\1:id')
 -- name: page for viewers
 replaceRegexpOne({{for viewers}}, '^[^/]*{{email address}}[^/]*', ':id')
 -- name: email address

@@ -20,16 +20,9 @@ clicks AS (
 -- name: without the password
 replaceRegexpOne(own_file, '^([a-zA-Z]*:?//)[^/]*@', '\\1')
 
--- posthog-js sends the link as the page wrote it. The site script has already removed the password, query and fragment.
--- name: outbound address
-replaceRegexpOne(extract({{clicked URL}}, '(?i)^(?:https?:)?//[^?#]+'), '^([^/]*//)[^/]*@', '\\1')
--- The rest of an address can be a secret, so viewers get only this. Browsers read a backslash as a slash.
--- name: outbound host
-lower(extract({{clicked URL}}, '(?i)^(?:https?:)?//(?:[^/?#\\\\]*@)?([^/?#\\\\:@]*)(?::[0-9]*)?(?:[/?#\\\\]|$)'))
+-- The rest of an address can be a secret, so viewers get only this.
 -- name: shown host
 replaceRegexpOne(link_host, '^www[.]', '')
--- name: clicked URL
-JSONExtractString(properties, '$external_click_url')
 
 -- name: all lists
 (SELECT * FROM {{rows of other lists}}

@@ -55,7 +55,8 @@ const EXAMPLES = [
     label: 'Outbound links',
     events: ['$autocapture'],
     reads: '$external_click_url',
-    params: { breakdown: '$outbound_link', 'filter:starts_with.$outbound_link': 'http' },
+    // An address can begin with //, without a scheme.
+    params: { breakdown: '$outbound_link', 'filter:contains.$outbound_link': '//' },
   },
   {
     label: 'Downloads',
@@ -76,6 +77,24 @@ export const exampleLabel = (current) =>
       (!events || String(events) === String(current.getAll('event'))) &&
       Object.entries(params).every(([name, value]) => current.get(name) === value),
   )?.label;
+
+/**
+ * The change of the URL that chooses other events. Once none of an example's events is left, its filter
+ * would match nothing, so its settings go too. Those that the user has changed stay.
+ * @param {URLSearchParams} current @param {string[]} chosen
+ */
+export function eventChange(current, chosen) {
+  /** @param {[string, string]} pair */
+  const isSet = ([name, value]) => String(current.getAll(name)) === value;
+  const left = EXAMPLES.filter(
+    ({ events = [], params }) =>
+      events.some((name) => current.getAll('event').includes(name)) &&
+      !events.some((name) => chosen.includes(name)) &&
+      Object.entries(params).some((pair) => pair[0].startsWith('filter') && isSet(pair)),
+  );
+  const names = left.flatMap(({ params }) => Object.entries(params).filter(isSet));
+  return { ...Object.fromEntries(names.map(([name]) => [name, ''])), event: chosen };
+}
 
 /** A cart or a checkout can have a revenue too. @param {import('./explore.js').Catalog} catalog @param {string} property */
 function eventWith({ names, has }, property) {

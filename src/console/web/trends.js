@@ -29,7 +29,7 @@ import { capitalize, count, markedInterval } from './format.js';
 import { currentInterval, datesOf, intervalOf } from './period.js';
 import { personList, personsButton } from './report_persons.js';
 import { report } from './reports.js';
-import { exampleLabel, exampleLinks } from './trend_examples.js';
+import { eventChange, exampleLabel, exampleLinks } from './trend_examples.js';
 import { OF_PROPERTY, UNITS, VITALS, rating, withUnit } from './units.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -305,7 +305,7 @@ function eventChoices({ names }, params, update) {
         'event',
         names.filter((name) => name === event || !events.includes(name)),
         event,
-        (name) => update({ event: all.with(at, name) }),
+        (name) => update(eventChange(params, all.with(at, name))),
         all.length > 1 ? '(remove)' : 'All events',
       ),
     ),

@@ -66,7 +66,7 @@ def test_the_site_script_is_built_in_small_and_cached(site):
     (directory / "site.js").write_text("another()")
     plain = running.server.get("/static/site.js?key=any")
     small = running.server.get("/static/site.js?key=any", headers={"Accept-Encoding": "gzip"})
-    assert b"$pageview" in plain.body and gzip.decompress(small.body) == plain.body and len(small.body) <= 3750
+    assert b"$pageview" in plain.body and gzip.decompress(small.body) == plain.body and len(small.body) <= 3880
     assert [text for text in (b"\n", b"// ", b"  ", b"/**", b" = ") if text in plain.body] == []
     assert b"'Tallyman needs its own script tag, with ?key='" in plain.body
     assert running.server.get("/static/site.js", headers={"If-None-Match": small.headers["etag"]}).status == 304

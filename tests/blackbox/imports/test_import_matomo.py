@@ -22,7 +22,7 @@ PAGES = ["/", "/", "/pricing", "/docs/install", "/über-uns", "/a b", f"/reset?t
 NAMED = {"/?p=12", "/index.php?cat=3&p=7"}
 # A link's tags, and the source that the site script would send.
 TAGS = {"mtm_campaign=spring&mtm_source=b%C3%BCcher+%26%20co&mtm_medium=paid+mail": "bücher & co",
-        "ref=producthunt": "producthunt", f"ref={SECRET}": None}
+        "ref=producthunt": "producthunt", "ref=ann.smith": "ref=ann.smith", f"ref={SECRET}": None}
 REFERRERS = ["", "", f"https://www.google.com/search?q={SECRET}", "https://news.example/a", "https://t.co/x"]
 AGENTS = {
     "Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/120.0.0.0 Safari/537.36":

@@ -66,6 +66,7 @@ def test_the_query_moves_visits_and_repeats_their_ids():
         [stored] = [json.loads(row["properties"]) for row in site.view("events") if row["event"] == "Signup"]
         later = export(visit(6, PC, (0, "/"), referrer_source="s3cr3t@example.org"))
         assert "s3cr3t" not in later
+        assert '"utm_source":"ref=ann.smith"' in export(visit(7, PC, (0, "/"), referrer_source="ann.smith"))
         assert run(server, site, "-", input=later)[0] == (1, 8, 0)
 
     def listed(name):

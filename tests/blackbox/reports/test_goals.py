@@ -18,7 +18,7 @@ pytestmark = pytest.mark.costly
 def server(request):
     engine, table = ("embedded", "off") if " " in request.param else (request.param, "on")
     with serving(engine, "--query-table", table, env=EAGER) as running:
-        running.sites = [Site(running) for _ in range(4)]  # an external server's readers are installed once
+        running.sites = [Site(running) for _ in range(5)]  # an external server's readers are installed once
         running.has_visits = request.param in ("embedded", "external")
         running.allow_queries()
         yield running
@@ -71,6 +71,9 @@ def test_outbound_links_and_downloads_are_listed(shop):
                                               "https://Meet.example:8443/other": (1, 1)}
     assert rows(report, "downloads") == {"/guide.pdf": (2, 2), FILE: (1, 1), "/late.zip": (1, 1)}
     assert "as_of" not in report and report["list_sizes"] == {"outbound_links": 4, "downloads": 3}
+    example = {"event": "$autocapture", "breakdown": "$outbound_link", "filters": {"$outbound_link": {"contains": "//"}}}
+    trend = shop.call("get-trend", "trend", 200, PERIOD | example)
+    assert rows(trend, "totals", "persons", "events") == rows(report, "outbound_links")
 
     report = shop.traffic(lists=[*CLICK_LISTS, "page_times"], filters={"referrer": "b.example"})
     assert rows(report, "outbound_links") == {"https://git.example/shop": (1, 1), "//www.git.example/shop": (1, 1)}
@@ -145,6 +148,16 @@ def sample(server):
 HIDDEN = ["ann@example.org", "ann%40example.org", "ann%2540example%2Eorg", "Ann Lee <ann@example.org>",
           "newsletter_ann@example.co.uk", "ann@пример.рф", "sale\nann@example.org"]
 SHOWN = ["newsletter", "@ann.smith", "follow @ann.smith", "react@18.2.0", "sale @ shop.example", "50%40off"]
+
+
+def test_viewers_see_no_name_from_a_referral_link(server):
+    site = server.sites.pop()
+    sources = ["ref=ann.smith", "ref=ann", "preref=sale", "ref", "producthunt"]
+    site.send(*(view(source, "03-25T10:00", "/", utm_source=source) for source in sources))
+    viewer = site.key("reports:read")
+    assert set(rows(site.traffic(), "sources")) == set(sources)
+    assert rows(site.traffic(viewer), "sources", "visitors") == {"ref=:id": (2,)} | dict.fromkeys(sources[2:], (1,))
+    assert site.traffic(viewer, filters={"source": {"contains": "ann"}})["current"]["visitors"] == 0
 
 
 def test_viewers_see_no_email_address_in_a_tag_or_a_name(server):

@@ -17,7 +17,7 @@ NO_PROFILE = {"$process_person_profile": False}
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
     with serving(engine, "--query-table", "on", "--slow-query-ms", "0", env=env) as server:
-        server.sites = [Client(server) for _ in range(13)]
+        server.sites = [Client(server) for _ in range(14)]
         server.allow_queries()
         yield server
 
@@ -82,6 +82,21 @@ def test_scroll_depth_follows_exclusions_and_page_groups(server):
     assert column(report("trend", sum=depth, breakdown=left)["totals"], "mean") == {"/orders/:id": 0.25}
     assert report("trend", sum=depth, filters={left: "/orders/2"})["totals"][0]["mean"] == 0.5
     assert report("trend", sum=depth, list_persons=True, filters={left: "/admin/users"})["persons"] == []
+
+
+def test_scroll_depth_counts_for_the_page_that_a_query_names(server):
+    site, depth, left = server.sites[-1], "$prev_pageview_max_scroll_percentage", "$prev_pageview_pathname"
+    # The event, its own page, the path that was left, and the depth. posthog-js sends that path without a query.
+    sent = [("$pageleave", "/?p=12&utm_source=a#/tab", "/", 0.25), ("$pageleave", "/?s=tea", "/", 0.5),
+            ("$pageview", "/?p=13", "/", 1), ("$pageview", "/about", "/?p=12", 0.75), ("$pageleave", "/?p=14", "/a", 0)]
+    report = reports_of(server, *(
+        view("ann", at(2, n), {"$current_url": "https://a.example" + page, "$pathname": page.split("?")[0],
+                               left: path, depth: share}) | {"event": name}
+        for n, (name, page, path, share) in enumerate(sent)))
+    assert column(report("trend", sum=depth, breakdown=left)["totals"], "mean") == {"/?p=12": 0.5, "/": 0.75, "/a": 0}
+    assert [report("trend", filters={left: page})["totals"][0]["events"] for page in ("/", "/?p=12")] == [4, 2]
+    assert site.request("PATCH", f"/api/v1/projects/{site.name}", {"exclude": {"paths": "/?p=12"}}).status == 200
+    assert column(report("trend", sum=depth, breakdown=left)["totals"], "mean") == {"/": 0.75, "/a": 0}
 
 
 def test_a_small_rate_has_two_significant_digits(server):
