@@ -107,9 +107,9 @@ struct backup {
     uint64_t removed_early;  /* backups that went to make room */
     bool list_lost;          /* backup.json is damaged or missing, so `last` is an older backup */
     uint64_t unlisted;       /* the number of the tree that it described, or 0 */
-    bool last_is_damaged;    /* a file of the last backup differs from its list */
     bool measuring;          /* backup_measure runs: nothing is written */
     uint64_t measured_bytes;
+    char damaged_copy[160]; /* below `dir`: the first file that differs from its list, or "" */
 };
 
 /* Makes a backup of data in dir. 0: it is committed, and *b says what is in it; backup_free it in
@@ -392,8 +392,9 @@ struct restore_result {
     struct backup_about about;
     uint64_t files, bytes;
     int64_t pending_mutations;
-    uint64_t damaged;         /* uploads and their records that were not restored */
-    struct buf damaged_paths; /* the first of them, with their NULs; the caller frees it */
+    uint64_t damaged;          /* uploads and their records that were not restored */
+    struct buf damaged_paths;  /* the first of them, with their NULs; the caller frees it */
+    struct backup_entry fatal; /* the damaged file that ended the restore; its path may be "" */
     uint64_t newest; /* the later backup at the same place that decisions were taken from, or 0 */
     bool newest_is_intact;
     uint64_t newest_started_ms;
@@ -407,8 +408,9 @@ struct restore_result {
 };
 /* Makes `data` of a backup (number 0: the latest), paused. ERR_USAGE: data exists, or lies in the
  * backup, or the backup is from after undo_from_ms. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged
- * backup, apart from uploads; e->text names the file. After another failure the restore may be
- * repeated; until it has ended no server takes the directory. */
+ * backup, apart from uploads; e->text names the file, and `data` is missing or empty again if it
+ * was so before. After another failure the restore may be repeated; until it has ended no server
+ * takes the directory. */
 int restore_run(const char *dir, uint64_t number, const char *data,
                 const struct restore_options *options, struct restore_result *out,
                 struct err *e) MUST_CHECK;

@@ -161,6 +161,13 @@ bool backup_knows(const struct backup *b, const char *path, uint64_t size)
     return known != NULL && known->size == size && backup_exists(b->old_tree, path, NULL) == 1;
 }
 
+static void note_damaged_copy(struct backup *b, const char *path)
+{
+    if (b->damaged_copy[0] == '\0') {
+        (void)snprintf(b->damaged_copy, sizeof b->damaged_copy, "%.20s/%.138s", b->last.tree, path);
+    }
+}
+
 /* True: the tree has the last backup's file, and its bytes are what its list says. */
 static bool keep(struct backup *b, const char *old_path, const char *path,
                  const struct backup_known *known, struct pass pass, struct err *e)
@@ -174,7 +181,7 @@ static bool keep(struct backup *b, const char *old_path, const char *path,
         return false;
     }
     if (os_stat(from, &st) != 0 || st.size != known->size) {
-        b->last_is_damaged = true;
+        note_damaged_copy(b, old_path);
         return false;
     }
     if (b->options.quick) {
@@ -187,7 +194,9 @@ static bool keep(struct backup *b, const char *old_path, const char *path,
     int r = run_through(b, fd, &pass, known->size, path, digest, e);
     bool sound = r == 0 && memcmp(digest, known->sha256, sizeof digest) == 0;
     (void)os_close(fd);
-    b->last_is_damaged |= !sound && r != ERR_CONFLICT; /* which may be the original's fault */
+    if (!sound && r != ERR_CONFLICT) { /* which may be the original's fault */
+        note_damaged_copy(b, old_path);
+    }
     if (!sound || b->measuring) {
         return sound;
     }

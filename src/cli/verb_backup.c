@@ -98,7 +98,11 @@ static void print_lines(const struct backup *k)
 static void describe_faults(const struct backup *k, char out[BACKUP_WARNING_BYTES])
 {
     uint64_t count = k->removed_early > 0 ? backup_count(k->dir, k->about.number) : BACKUP_KEEP;
-    char room[160];
+    bool is_damaged = k->damaged_copy[0] != '\0';
+    char damage[sizeof k->damaged_copy + 80], room[160];
+    (void)snprintf(damage, sizeof damage,
+                   "a file of an earlier backup is damaged, and was copied again: %s",
+                   k->damaged_copy);
     (void)snprintf(room, sizeof room,
                    "the disk has room for only %" PRIu64 " backups, so the oldest went early: "
                    "free some space, or accept fewer with --keep %" PRIu64,
@@ -106,10 +110,9 @@ static void describe_faults(const struct backup *k, char out[BACKUP_WARNING_BYTE
     const struct backup_fault faults[] = {
         {k->about.file_violations > 0, BACKUP_FILES_WARNING},
         {k->list_lost, "the last backup's list, " BACKUP_LIST ", was damaged or missing"},
-        {k->last_is_damaged, "a file of an earlier backup is damaged, and was copied again"},
-        {k->list_lost || k->last_is_damaged,
-         "check the backup's disk, and find the damaged backups "
-         "with `tallyman verify --backup`"},
+        {is_damaged, damage},
+        {k->list_lost || is_damaged, "check the backup's disk, and find the damaged backups "
+                                     "with `tallyman verify --backup`"},
         {k->prune_error.code != 0,
          "an expired backup could not be removed, so erased data stays in it"},
         {count < BACKUP_KEEP, room}};
@@ -208,11 +211,13 @@ static bool run(void *ctx)
 static uint64_t ms_until_due(void *ctx)
 {
     struct job *job = ctx;
-    struct backup_about last;
+    struct backup_about last = {};
     struct backup_entry key;
     struct err e = {};
-    if (!backup_find_entry(job->dir, 0, BACKUP_HEAD_KEY, &last, &key) ||
-        backup_verify_file(job->data, &key, &e) == ERR_CORRUPT) {
+    bool is_own = backup_find_entry(job->dir, 0, BACKUP_HEAD_KEY, &last, &key)
+                      ? backup_verify_file(job->data, &key, &e) != ERR_CORRUPT
+                      : last.number != 0; /* made without a key, which the server does not need */
+    if (!is_own) {
         return 0;
     }
     uint64_t left_ms = backup_schedule_ms_left(last.started_ms, job->every_ms);

@@ -52,6 +52,16 @@ def test_the_backup_of_another_instance_does_not_count(server, workdir):
 
 
 @pytest.mark.no_engine
+def test_a_backup_without_a_signing_key_is_its_periods(server, workdir):
+    place = workdir / "backups"
+    (server.data / "head.key").unlink()
+    server.cli("backup", place, check=0)
+    with schedule(server, place, "1d") as output:
+        wait_for(lambda: "is due at" in output() or latest(place) > 1)
+        assert numbers(place) == [1]
+
+
+@pytest.mark.no_engine
 def test_a_backup_without_the_engines_data_is_its_periods(make_server, workdir):
     time, place = Timeline(make_server, workdir), workdir / "backups"
     (time.server.data / "engine/data").mkdir(parents=True)

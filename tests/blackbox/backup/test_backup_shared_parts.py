@@ -100,7 +100,7 @@ def test_an_unchanged_part_and_its_copy_are_read_once_and_both_are_checked(stopp
         flip(copy(number), at)
         back_up()
         assert copy(number + 1).read_bytes() == original.read_bytes() != copy(number).read_bytes()
-        assert "a file of an earlier backup is damaged" in only_record(stopped).read_text()
+        assert f"was copied again: {copy(number).relative_to(place)};" in only_record(stopped).read_text()
         run("verify", "--backup", place, "--number", number + 1)
 
     # The same damage in both leaves them equal.
