@@ -14,7 +14,9 @@
  *
  * Before anything is made, the list is proven by its own hash and every file is there with its
  * size; the bytes are compared while they are copied, so that each is read once. Only uploads
- * and their records may be damaged: those are left out and named. Answers: all errors. */
+ * and their records may be damaged: those are left out and named. After other damage, the copies
+ * of a directory's files are removed again. Those of a bucket's stay, because nothing else can read
+ * them from there. Answers: all errors. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -48,6 +50,7 @@ struct restore {
     char dir[BACKUP_ROOT_MAX];
     char tree[BACKUP_ROOT_MAX + BACKUP_TREE_MAX + 1];
     const char *data;
+    bool made_data, found_empty; /* this run; then all that `data` holds is its own */
     struct restore_result *out;
     struct late_sync small_files;
     struct buf directories;
@@ -104,9 +107,18 @@ static int check_one(void *ctx, const struct backup_entry *entry, struct err *e)
     return 0;
 }
 
+static int note_if_fatal(struct restore *t, const struct backup_entry *entry, int r)
+{
+    if (r == ERR_CORRUPT) {
+        t->out->fatal = *entry;
+    }
+    return r;
+}
+
 static int check_needed(void *ctx, const struct backup_entry *entry, struct err *e)
 {
-    return backup_is_dispensable(entry->path) ? 0 : check_one(ctx, entry, e);
+    return backup_is_dispensable(entry->path) ? 0
+                                              : note_if_fatal(ctx, entry, check_one(ctx, entry, e));
 }
 
 static int each_entry(struct restore *t, backup_entry_fn *see, struct err *e)
@@ -192,6 +204,7 @@ static int mark(struct restore *t, struct err *e)
         r = err_set(e, ERR_USAGE, "%.200s is not empty: restore into a new or empty directory",
                     t->data);
     } else {
+        t->found_empty = true;
         r = write_marker(path, buf_slice(&text), t->data, e);
     }
     buf_free(&text);
@@ -207,6 +220,7 @@ static int make_data(struct restore *t, struct err *e)
     if (made < 0 && made != -EEXIST) {
         return err_os(e, made, "make", t->data);
     }
+    t->made_data = made == 0;
     int r = real_path(t->data, real, e);
     if (r == 0 && n > 0 && strncmp(real, t->dir, n) == 0 && (real[n] == '\0' || real[n] == '/')) {
         if (made == 0) {
@@ -227,6 +241,31 @@ static int make_data(struct restore *t, struct err *e)
         r = restore_check_space(t->data, t->out->about.bytes, e);
     }
     return r == 0 ? mark(t, e) : r;
+}
+
+static int is_copied(void *ctx, const char *name)
+{
+    return one_name(ctx, name) && strcmp(name, RESTORE_MARKER) != 0;
+}
+
+static int remove_copied(void *ctx, const char *name)
+{
+    const struct restore *t = ctx;
+    char path[BACKUP_FULL_MAX];
+    struct err ignored;
+
+    return is_copied(ctx, name) && (backup_join(path, t->data, name, &ignored) != 0 ||
+                                    (os_unlink(path) != 0 && backup_remove(path, &ignored) != 0));
+}
+
+/* The marker goes last, so no server takes what a crash or a failure leaves. */
+static void unmake_data(struct restore *t)
+{
+    if (os_list(t->data, remove_copied, t) == 0 && os_list(t->data, is_copied, t) == 0 &&
+        os_sync_dir(t->data) == 0 && os_remove_in(t->data, RESTORE_MARKER, &(struct err){}) == 0 &&
+        t->made_data) {
+        (void)os_rmdir(t->data);
+    }
 }
 
 /* ---- files ---- */
@@ -340,7 +379,7 @@ static int restore_one(void *ctx, const struct backup_entry *entry, struct err *
             t->out->bytes = bytes;
             r = leave_out(t, entry, path, e);
         }
-        return r;
+        return note_if_fatal(t, entry, r);
     }
     r = os_mkdir_exist_ok(path, entry->mode | 0700);
     if (r < 0) {
@@ -536,6 +575,9 @@ int restore_run(const char *dir, uint64_t number, const char *data,
     carry_find_newest(t.dir, number, &newest);
     t.piece = malloc(PIECE_BYTES);
     r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(&t, options, e);
+    if (r == ERR_CORRUPT && t.found_empty) {
+        unmake_data(&t);
+    }
     if (lock >= 0) {
         (void)os_close(lock);
     }

@@ -12,8 +12,9 @@
 struct listed {
     uint64_t number; /* 0: the latest, whose list is unreadable */
     struct backup_about about;
-    bool verified; /* completely, when it was made */
-    int result;    /* of reading its list */
+    struct slice list; /* of a bucket's backup */
+    bool verified;     /* completely, when it was made */
+    int result;        /* of reading its list */
 };
 
 /* Called for each backup, newest first. Returns 0 to continue, 1 to stop, or an error. */
@@ -104,6 +105,7 @@ static int list_bucket(const struct offsite_target *target, listed_fn *fn, void 
 
         r = snapshot_get(bucket, backup.number, &s, e);
         backup.result = r != 0 ? r : backup_each_listed(s.list, &backup.about, NULL, NULL, e);
+        backup.list = s.list;
         backup.verified = s.verified == backup.number;
         r = r == ERR_NOT_FOUND ? 0 : fn(ctx, &backup, e); /* just expired */
         snapshot_free(&s);
@@ -133,9 +135,43 @@ int restore_list(const char *dir, const struct offsite_target *bucket, bool json
 }
 
 struct search {
+    const char *dir; /* nullptr for a bucket */
+    const struct backup_entry *damaged;
     uint64_t failed; /* 0: the latest */
     bool past_latest;
+    bool is_shared;             /* the damage, by a backup that was passed over */
+    char tree[BACKUP_FULL_MAX]; /* of the backup in question */
 };
+
+/* Files are shared by their content. A directory may have a separate copy, but a bucket never. */
+static int find_same_damage(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    const struct search *search = ctx;
+
+    return !entry->directory && memcmp(entry->sha256, search->damaged->sha256, SHA256_LEN) == 0 &&
+           (search->dir == nullptr || backup_verify_file(search->tree, entry, e) != 0);
+}
+
+static bool shares_damage(struct search *search, const struct listed *backup)
+{
+    struct backup_about about;
+    struct err e;
+
+    if (search->damaged->path[0] == '\0') {
+        return false;
+    }
+    if (search->dir == nullptr) {
+        return backup_each_listed(backup->list, &about, find_same_damage, search, &e) == 1;
+    }
+    return backup_join(search->tree, search->dir, backup->about.tree, &e) == 0 &&
+           backup_each_entry(search->dir, backup->number, &about, find_same_damage, search, &e) ==
+               1;
+}
+
+static const char *describe_skipped(const struct search *search)
+{
+    return search->is_shared ? " without that damaged file" : "";
+}
 
 /* Looks only at older backups, so that following the advice never leads in a circle. */
 static int suggest_if_verified(void *ctx, const struct listed *backup, const struct err *e)
@@ -151,21 +187,28 @@ static int suggest_if_verified(void *ctx, const struct listed *backup, const str
     if (!is_older || backup->result != 0 || !backup->verified) {
         return 0;
     }
+    if (shares_damage(search, backup)) {
+        search->is_shared = true;
+        return 0;
+    }
     output_error("restore",
-                 "the newest verified backup before this one is %" PRIu64 ", of %s. Restore it "
+                 "the newest verified backup before this one%s is %" PRIu64 ", of %s. Restore it "
                  "into an empty directory with --number %" PRIu64 ", or see --list for others",
-                 backup->number, backup->about.made_at, backup->number);
+                 describe_skipped(search), backup->number, backup->about.made_at, backup->number);
     return 1;
 }
 
-void restore_suggest_verified(const char *dir, const struct offsite_target *bucket, uint64_t failed)
+void restore_suggest_verified(const char *dir, const struct offsite_target *bucket, uint64_t failed,
+                              const struct backup_entry *damaged)
 {
-    struct search search = {.failed = failed};
+    struct search search = {
+        .dir = bucket->url == nullptr ? dir : nullptr, .damaged = damaged, .failed = failed};
 
     if (each_backup(dir, bucket, suggest_if_verified, &search, &(struct err){0}) == 0) {
-        output_error("restore", "no verified backup precedes this one; --list shows all backups");
+        output_error("restore", "no verified backup%s precedes this one; --list shows all backups",
+                     describe_skipped(&search));
     } else if (bucket->url == nullptr) {
-        output_error("restore", "backups share unchanged files, so that one can have the same "
-                                "damage; `tallyman verify --backup` says which are intact");
+        output_error("restore", "other files may be damaged too; `tallyman verify --backup` says "
+                                "which backups are intact");
     }
 }

@@ -214,7 +214,13 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
     if (r != 0) {
         output_error(VERB, "%s", e.text);
         if (r == ERR_CORRUPT) {
-            restore_suggest_verified(dir, bucket, number);
+            restore_suggest_verified(dir, bucket, number, &result.fatal);
+        }
+        if (r == ERR_CORRUPT && backup_exists(data, RESTORE_MARKER, NULL) == 1) {
+            output_error(VERB,
+                         "%s holds an unfinished restore, on which no server starts. Empty it "
+                         "before you restore another backup there",
+                         data);
         }
         summary_free(&result.summary);
         buf_free(&result.damaged_paths);

@@ -460,10 +460,7 @@ def test_L53_a_backup_that_was_changed_or_cut_is_refused_with_its_files_name(fil
         name = change(tree_of(other))[1]
         data = workdir / f"data.{i}"
         words = restore(other, data, code=3)
-        assert name in words, (what, words)
-        if data.exists():  # it was found while it was copied
-            served = tallyman("serve", "--data", str(data), "--listen", "")
-            assert served.returncode == 1 and "interrupted restore" in served.stderr, (what, served.stderr)
+        assert name in words and not data.exists(), (what, words)
     upload = next(p for p in (tree_of(place) / "uploads").iterdir() if p.suffix == "" and p.stat().st_size == 200000)
     flip(upload)
     assert f"uploads/{upload.name}" in restore(place, workdir / "target", code=4)

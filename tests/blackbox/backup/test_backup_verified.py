@@ -1,11 +1,13 @@
 """Backups say whether their contents were verified, and a failed restore leads to one that was."""
 import contextlib
+import hashlib
 import json
 import sqlite3
 import subprocess
 
 import pytest
 from backup_kit import remote, run  # noqa: F401 (a fixture)
+from backup_world import flip
 from conftest import BINARY
 
 pytestmark = pytest.mark.no_engine
@@ -59,10 +61,41 @@ def test_a_damaged_database_leads_to_the_verified_backup(server, remote, workdir
 
 
 def test_a_failed_restore_from_a_directory_names_the_backup_before(server, workdir):
+    def advice(*options, data=workdir / "new"):
+        return run("restore", place, "--data", data, *options, code=3).stderr
+
     place = workdir / "backups"
-    for _ in range(3):
-        run("backup", place, "--data", server.data, "--keep", 3)
-    for key in place.glob("tree-*/head.key"):
-        key.unlink()
-    for options, advice in ([], "--number 2,"), (["--number", 2], "--number 1,"), (["--number", 1], "no verified"):
-        assert advice in run("restore", place, "--data", workdir / "new", *options, code=3).stderr
+    for _ in range(4):
+        run("backup", place, "--data", server.data)
+    first, second, third, fourth = sorted(place.glob("tree-*/head.key"))
+    fourth.unlink()
+    assert "before this one is 3," in advice()
+
+    flip(third)
+    second.unlink()
+    second.hardlink_to(third)
+    assert "without that damaged file is 1," in advice() and "with --number 1," in advice("--number", 3)
+    assert not (workdir / "new").exists()
+
+    first.unlink()
+    (workdir / "mount/lost+found").mkdir(parents=True)
+    assert "no verified backup without that damaged file" in advice("--number", 3, data=workdir / "mount")
+    assert [path.name for path in (workdir / "mount").iterdir()] == ["lost+found"]
+    assert "no verified backup precedes" in advice("--number", 1)
+
+    # The operator may have added files to the directory of an interrupted restore.
+    made_at = json.loads((place / "backup-000003.json").read_text())["made_at"]
+    (workdir / "mount/restoring").write_text(f'{{"backup":"tree-000003 {made_at}"}}\n')
+    (workdir / "mount/settings").touch()
+    assert "holds an unfinished restore" in advice("--number", 3, data=workdir / "mount")
+    assert (workdir / "mount/settings").exists()
+
+
+def test_a_failed_restore_from_a_bucket_passes_over_backups_with_the_same_block(server, remote, workdir):  # noqa: F811
+    server.stop()
+    for _ in range(2):
+        remote.backup(server.data)
+    block = "site/one/blocks/" + hashlib.sha256((server.data / "head.key").read_bytes()).hexdigest()
+    remote.bucket.put(block, b"damaged")
+    words = run("restore", *remote.args(), "--data", workdir / "new", code=3).stderr
+    assert "no verified backup without that damaged file" in words and "holds an unfinished restore" in words
