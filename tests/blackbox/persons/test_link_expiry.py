@@ -148,6 +148,35 @@ def test_a_released_table_is_migrated_and_keeps_the_users_of_later_events(engine
         assert set(stored.split()) == {"cid", "dee", daily["cid"], daily["dee"]}
 
 
+@slow
+@pytest.mark.parametrize("crash", ["before the exchange", "after the exchange"])
+def test_the_backups_of_a_half_migrated_table_keep_every_link(workdir, crash):
+    with serving("embedded", "--query-table", "on", env=EAGER) as server:
+        site, daily = old_site(server)
+        as_released(server, *([f"EXCHANGE TABLES {LINKS} AND {NEXT}"] if crash == "after the exchange" else []))
+        place = workdir / "backups"
+        server.cli("backup", place, check=0)
+        assert len(sorting_keys(server)) == 2
+        server.stop()
+        assert tallyman("backup", str(place), "--data", str(server.data)).returncode == 0
+        server.start().cli("sinks", "resume", check=0)
+        site.cli("erase", "ann", "--yes")
+        server.cli("backup", place, check=0)
+        del daily["ann"]
+
+        for number in "1", "2":  # of the running server, and of the stopped one
+            server.stop()
+            server.data.rename(workdir / f"lost-{number}")
+            restored = tallyman("restore", str(place), "--number", number, "--data", str(server.data), "--verify")
+            assert restored.returncode == 0, restored.stderr
+            server.start().cli("sinks", "resume", check=0)
+            assert site.persons_who("$pageview", days=30) == len(daily)
+            wait_for(lambda: sorting_keys(server) == {"person_ids_v1\tproject, expires, id_hash"})
+            wait_for(lambda: {id for id, _ in site.rows()} == set(daily.values()))
+            assert server.sql(f"SELECT count() FROM {LINKS} WHERE distinct_id = 'ann'").strip() == "0"
+            assert "engine_copy_damaged" not in server.log
+
+
 def test_a_changed_table_stays_and_gives_the_same_answers():
     with serving("embedded", "--query-table", "on", env=EAGER) as server:
         site, daily = old_site(server)
