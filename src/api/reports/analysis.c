@@ -345,7 +345,7 @@ int analysis_write(struct call *call, const char *file, const char *sql,
     const struct sql_scope shared = {
         analysis_sql,
         SQL_VALUES({"host is kept", .sql = hosts ? "NOT is_excluded_host(site)" : "1"},
-                   {"path is kept", .sql = paths ? "NOT is_excluded_path(address)" : "1"},
+                   {"address is kept", .sql = paths ? "NOT is_excluded_path(address)" : "1"},
                    {"and country is kept",
                     .sql = countries ? " AND NOT is_excluded_country({{country code}})" : ""},
                    {"sourced parts", .sql = hosts || paths ? "{{parts with entries}}" : "parts"},

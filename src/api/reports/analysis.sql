@@ -29,9 +29,13 @@ WHERE {{has not expired}} AND {{is a daily ID}} AND person_id IN (SELECT person_
 (actor IN (SELECT cityHash64(person_id) FROM persons WHERE is_kept_profile(properties) != is_kept_profile('{}')))
   != is_kept_profile('{}')
 
+-- A trend on the previous page replaces this with a test of `properties`, which parts do not have.
+-- name: path is kept
+{{address is kept}}
+
 -- For parts of one event each, or if no paths are excluded.
 -- name: whole parts
-parts AS (WITH first_page AS address SELECT * FROM all_parts WHERE {{host is kept}} AND {{path is kept}}{{and country is kept}}),
+parts AS (WITH first_page AS address SELECT * FROM all_parts WHERE {{host is kept}} AND {{address is kept}}{{and country is kept}}),
 
 -- A part keeps the events on its pages that are not excluded. Events without a page have their address in `first_page`.
 -- name: parts without paths
@@ -52,7 +56,7 @@ parts AS (
       arrayFilter((element, kept) -> kept, pathnames, keep) AS kept_pathnames,
       arrayFilter((element, kept) -> kept, pages, keep) AS kept_pages
     FROM (
-      SELECT *, arrayMap(address -> {{path is kept}}, pages) AS keep
+      SELECT *, arrayMap(address -> {{address is kept}}, pages) AS keep
       FROM all_parts WHERE {{host is kept}} AND (pages[1] != '' OR NOT is_excluded_path(first_page)){{and country is kept}})
     WHERE has(keep, 1))),
 
@@ -74,7 +78,7 @@ parts AS (
     toLowCardinality(if(began <= entry_until, entry_os, os)) AS os)
 
 -- An entry is the first of a run of excluded views, if it has a source. Without a session ID, a pause ends the run.
--- Of NOT (a AND b), ClickHouse 26.7 sends a shard only NOT a if b has a lambda, as a page does. So this says NOT a OR NOT b.
+-- A page has a lambda, so a negated AND would lose rows on shards (docs/internals/shards.md).
 -- name: join entries
 ASOF LEFT JOIN (
   WITH CAST(entry_origins, 'Array(String)') AS entry_fields
@@ -86,7 +90,7 @@ ASOF LEFT JOIN (
     SELECT {{key of an entry}} AS entry_key, any(timed) AS has_pauses,
       arraySort(groupArray((addMicroseconds(began, delay), toString(origins)))) AS excluded_views
     FROM (SELECT * FROM all_parts WHERE viewed AND {{entry is in time}}) ARRAY JOIN pages AS address, offsets AS delay
-    WHERE NOT {{host is kept}} OR NOT {{path is kept}}
+    WHERE NOT {{host is kept}} OR NOT {{address is kept}}
     GROUP BY entry_key)
   ARRAY JOIN arraySplit((own, prior) -> has_pauses AND own.1 > addMinutes(prior, 30),
     excluded_views, arrayShiftRight(excluded_views.1, 1)) AS run

@@ -175,6 +175,7 @@ def test_a_visit_keeps_the_source_of_an_excluded_entry(server):
     for breakdown in "$session_campaign", "$first_campaign":
         for filters in {}, {"plan": ""}:
             assert totals(site, breakdown=breakdown, filters=filters) == kept | {"": 2}
+        assert totals(site, breakdown=breakdown, sum="$prev_pageview_duration") == kept | {"": 2}
     assert totals(site, breakdown="utm_campaign") == {"earlier": 1, "": 6}
     check_against_events(site, PERIOD, {"campaign": "path"})
 
