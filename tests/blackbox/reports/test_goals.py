@@ -71,7 +71,8 @@ def test_outbound_links_and_downloads_are_listed(shop):
                                               "https://Meet.example:8443/other": (1, 1)}
     assert rows(report, "downloads") == {"/guide.pdf": (2, 2), FILE: (1, 1), "/late.zip": (1, 1)}
     assert "as_of" not in report and report["list_sizes"] == {"outbound_links": 4, "downloads": 3}
-    example = {"event": "$autocapture", "breakdown": "$outbound_link", "filters": {"$outbound_link": {"contains": "//"}}}
+    example = {"event": "$autocapture", "breakdown": "$outbound_link",
+               "filters": {"$outbound_link": {"contains": "//"}}}
     trend = shop.call("get-trend", "trend", 200, PERIOD | example)
     assert rows(trend, "totals", "persons", "events") == rows(report, "outbound_links")
 
