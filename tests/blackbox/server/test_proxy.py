@@ -136,10 +136,10 @@ def test_cookieless_visitors_behind_nginx():
             "properties": {"$cookieless_mode": True, "$host": "shop.example", "$raw_user_agent": "UA"}}]})
         # Each visitor is given a public address, as if nginx had accepted its connection from there.
         visitors = "set_real_ip_from 127.0.0.1; real_ip_header X-Visitor;\n"
-        forged = {"Forwarded": "for=192.0.2.9", "X-Forwarded-For": "192.0.2.9"}
+        forged, from_a_cdn = {"Forwarded": "for=192.0.2.9"}, {"X-Forwarded-For": "203.0.113.1"}
         with Nginx(running.server, visitors + MANUAL) as proxy:
             for address, headers in [("203.0.113.1", {}), ("198.51.100.2", {}),
-                                     ("203.0.113.1", forged), ("127.0.0.1", {})]:
+                                     ("203.0.113.1", forged), ("192.0.2.9", from_a_cdn), ("127.0.0.1", {})]:
                 response = proxy.request("POST", "/batch/", body, {"X-Visitor": address, **headers})
                 assert response.json == {"status": "Ok"}
         for block in (BARE, re.sub(r".*X-Forwarded-For.*", "", MANUAL)):
@@ -147,5 +147,5 @@ def test_cookieless_visitors_behind_nginx():
                 response = proxy.request("POST", "/batch/", body)
                 assert response.json["rejected"] == 1
         assert b"X-Forwarded-For" in running.call("GET", project.api + "/rejected").body
-        first, second, first_again, local = (row["distinct_id"] for row in project.rows())
-        assert first == first_again and len({first, second, local}) == 3
+        first, second, first_again, through_the_cdn, local = (row["distinct_id"] for row in project.rows())
+        assert first == first_again == through_the_cdn and len({first, second, local}) == 3
