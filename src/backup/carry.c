@@ -201,7 +201,9 @@ static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e
 
     name = name != NULL ? name + 1 : entry->path;
     bool marker = !c->second_pass && is_later_deletion(c, entry, name);
-    if (entry->directory || (!database && !marker && !has_later_history(c, entry->path, name))) {
+    bool review = !c->second_pass && strcmp(entry->path, UNREVIEWED_FILE) == 0;
+    if (entry->directory ||
+        (!database && !marker && !review && !has_later_history(c, entry->path, name))) {
         return 0;
     }
     int r = backup_join(path, c->scratch, name, &why);
@@ -209,6 +211,9 @@ static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e
     r = r != 0 ? r
                : restore_entry(c->newest->dir == NULL ? &c->newest->source : NULL, c->tree, entry,
                                path, &why);
+    if (r == 0 && review) {
+        return 0; /* it stays for inherit_newest_review */
+    }
     if (r == 0 && marker) {
         r = collect_deleted_file(c, path, name, &why);
     } else if (r == 0) {
@@ -370,6 +375,20 @@ static bool inherits_review(const char *data)
            strcmp(start, BY_DESIGN) != 0;
 }
 
+/* A later backup of that kind lacks the decisions that its own restore missed. */
+static int inherit_newest_review(const struct carry *c, struct err *e)
+{
+    char text[sizeof e->text + 100];
+
+    if (c->out->carries_nothing || c->out->inherits_review || !inherits_review(c->scratch)) {
+        return 0;
+    }
+    int64_t size = os_read_in(c->scratch, UNREVIEWED_FILE, text, sizeof text);
+    c->out->inherits_review = true;
+    return size < 0 ? err_os(e, (int)size, "read", UNREVIEWED_FILE)
+                    : os_replace_in(c->data, UNREVIEWED_FILE, slice_of(text, (size_t)size), e);
+}
+
 static void ignore_violation(void *ctx, const char *text)
 {
     (void)ctx;
@@ -481,6 +500,7 @@ int carry_forward(const char *data, struct newest_backup *newest, uint64_t undo_
     }
     r = r != 0 || c.erased.len == 0 ? r : erase_payloads(&c, e);
     r = r != 0 ? r : mark_deleted_files(&c, e);
+    r = r != 0 ? r : inherit_newest_review(&c, e);
     if (r == 0 && out->unreviewed.code != 0 && !out->inherits_review) { /* the older mark stays */
         r = mark_unreviewed(&c, e);
     }

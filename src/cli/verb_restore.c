@@ -173,9 +173,10 @@ static void report_incomplete(const struct restore_result *t, const char *data)
     }
     if (t->inherits_review) {
         output_error(VERB,
-                     "incomplete: this backup was made after an incomplete restore, so revoked "
-                     "keys may work and erased data may be back. Repeat the decisions since the "
-                     "time in %s/" UNREVIEWED_FILE ", then run `tallyman sinks resume --reviewed`",
+                     "incomplete: this backup or the newest was made after an incomplete restore, "
+                     "so revoked keys may work and erased data may be back. Repeat the decisions "
+                     "since the time in %s/" UNREVIEWED_FILE
+                     ", then run `tallyman sinks resume --reviewed`",
                      data);
     }
     if (!lacks_decisions(t)) {
@@ -286,7 +287,7 @@ int verb_restore(int argc, char **argv)
             "Exits with 3 if a database, the history or the events of the backup are damaged.\n"
             "Exits with 4 if DIR is usable but incomplete: uploads are damaged, the backup left\n"
             "out the engine's data, or later erasures, deletions and revocations could not be\n"
-            "carried forward, by this restore or by an unreviewed one before the backup.\n",
+            "carried forward, by this restore or by an unreviewed earlier one.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};

@@ -36,6 +36,10 @@ def test_a_revocation_is_either_carried_forward_or_reported(server, make_server,
         assert "sinks resume --reviewed" in done.stderr and "repeat this command" not in done.stderr
     assert ("restore_unreviewed", "") in problems(make_server(name="checked"))
 
+    run("backup", "--replace", place, "--keep", 3, "--data", workdir / "plain")
+    assert "after an incomplete restore" in restore("from the third", code=4).stderr
+    assert ("restore_unreviewed", "") in problems(make_server(name="from the third"))
+
     for number, code in enumerate([4, 0]):  # before and after the review
         run("backup", workdir / "again", "--data", workdir / "plain")
         done = run("restore", workdir / "again", "--data", workdir / f"second-{number}", "--verify", code=code)
