@@ -162,6 +162,7 @@ static int send_catalog(struct call *call, struct err *e)
     struct slice result = buf_slice(&call->scratch), row = SLICE("{}");
     struct json_iter rows = json_iter_array(member(result, "data"));
     int64_t rank = call_input(call, "after")->number;
+    bool only_names = lists_only_names(call);
     uint64_t found = 0;
 
     (void)e;
@@ -172,10 +173,8 @@ static int send_catalog(struct call *call, struct err *e)
         for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
             jw_raw(call->out, names[i], member(row, names[i]));
         }
-        if (!lists_only_names(call)) {
-            jw_raw(call->out, "properties", member(row, "properties"));
-            jw_raw(call->out, "group_types", member(row, "group_types"));
-        }
+        jw_raw(call->out, "properties", only_names ? SLICE("[]") : member(row, "properties"));
+        jw_raw(call->out, "group_types", only_names ? SLICE("[]") : member(row, "group_types"));
         if (json_field_is(row, "name", "")) {
             jw_raw(call->out, "type", member(row, "type"));
         }
@@ -207,7 +206,7 @@ static const struct field catalog_input[] = {
     QUERY_FIELD(TEXT, "search", "Only names that contain this text, in any case", .max = 1024,
                 .optional = true),
     QUERY_FIELD(BOOL, "names_only",
-                "Leave out properties and group types, which take most of the time",
+                "Leave properties and group_types empty; they take most of the time",
                 .optional = true),
     QUERY_FIELD(INT, "limit", "Maximum number of names", .min = 1, .max = 1000, .fallback = "1000"),
     QUERY_FIELD(ID, "after", "The previous response's next_after", .max = INT32_MAX,
@@ -226,9 +225,8 @@ static const struct field event[] = {
     FIELD(OBJECTS, "properties",
           "The " PROPERTIES_MAX " most common in a sample of " SAMPLE_PER_DAY
           " events per day and the newest ones",
-          .members = property, .optional = true),
-    FIELD(TEXTS, "group_types", "The keys of $groups in that sample. Reports take $groups.TYPE",
-          .optional = true),
+          .members = property),
+    FIELD(TEXTS, "group_types", "The keys of $groups in that sample. Reports take $groups.TYPE"),
     {0}};
 static const struct field catalog_output[] = {
     FIELD(OBJECTS, "events", "The most frequent names first", .members = event),

@@ -33,7 +33,7 @@ def found(site):
     answers = [sorted(total["value"] for total in week(site)["totals"])]
     for flags in (), ("--names-only",):
         catalog = json.loads(site.server.cli("catalog", site.name, "--days", "7", "--json", *flags, check=0).stdout)
-        assert all(("properties" in event) != bool(flags) for event in catalog["events"])
+        assert all(bool(event["properties"]) != bool(flags) for event in catalog["events"])
         answers.append(sorted(event["name"] for event in catalog["events"]))
     assert answers[0] == answers[1] == answers[2]
     return answers[0]
