@@ -3,7 +3,8 @@ import concurrent.futures
 
 import pytest
 from both_engines import serving
-from mutation_client import TABLE
+from clickhouse_faults import lose_parts
+from mutation_client import TABLE, edit_database
 from session_checks import ask
 from stored_text import holders
 from waiting import wait_for
@@ -89,6 +90,43 @@ def test_an_erasure_and_a_deletion_end_only_when_the_sets_have_gone(server):
     assert site.pages() == {"/": 1} and other.pages() and site.sets()
     site.delete_project()
     assert not site.sets() and other.sets()
+
+
+@pytest.mark.costly
+def test_a_retention_shows_in_the_next_report_and_drops_the_sets():
+    with serving("embedded") as server:
+        site = Site(server)
+        server.settle()
+        server.cli("sinks", "pause", check=0)
+        site.request("POST", "/batch", {"api_key": site.token, "batch": [view("ann", path=SECRET)]})
+        assert server.stop() == 0
+        edit_database(server, "UPDATE events SET checksum = NULL, received_ms = received_ms - 100 * 86400000; "
+                              "UPDATE projects SET created_ms = 1")
+        server.start()
+        server.cli("sinks", "resume", check=0)
+        site.send(view("bob"))
+        assert site.pages() == {SECRET: 1, "/": 1} and site.sets()
+        server.cli("event-retention", "set", site.name, "--days", "30", "--yes", check=0)
+        server.settle()
+        wait_for(lambda: not site.sets())
+        assert site.pages() == {"/": 1} and site.sets()
+
+
+@pytest.mark.costly
+def test_a_loss_and_its_recovery_show_in_the_next_report(workdir):
+    with serving("embedded") as server:
+        site = visited(server)
+
+        def deliver():
+            site.send(view("cat", path="/lost"))
+            server.cli("backup", workdir / "backup", check=0)
+            assert "/lost" in site.pages() and site.sets()
+
+        lose_parts([server], deliver)
+        assert site.pages() == {SECRET: 1, "/": 1} and site.sets()
+        assert "lacks 1" in server.cli("wait", check=1).stderr
+        server.cli("engine", "recover", workdir / "backup", check=0)
+        assert site.pages() == {SECRET: 1, "/": 1, "/lost": 1}
 
 
 @pytest.mark.costly
