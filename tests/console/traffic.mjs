@@ -5,7 +5,7 @@ import { HANG_MS } from '../../tests/clients/server.mjs';
 import { WEEK, choose, event, follow, shows, view } from './analytics.mjs';
 import { MARKUP, audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, signIn, until } from './fixture.mjs';
 
-const TRAFFIC = /\/traffic$/;
+const TRAFFIC = /\/traffic(\/lists)?$/;
 const visitors = (expected, within = page) => shows(within.locator('.metrics .value').first(), [String(expected)]);
 const card = (title, within = page) => within.locator('section', { has: within.getByRole('heading', { name: title, exact: true }) });
 const column = (within, at) => within.locator(`td:nth-child(${at})`);

@@ -1,7 +1,8 @@
-/* The traffic report. traffic.sql has its statement. */
+/* Writes the traffic report's statement from the fragments of traffic.sql. */
 #include "api/reports/traffic.h"
 
 #include "api/reports/traffic_clicks.h"
+#include "api/reports/traffic_lists.h"
 #include "api/reports/traffic_views.h"
 #include "api/reports/traffic_visits.h"
 #include "events/schema/derived.h"
@@ -17,54 +18,9 @@ SQL_FILE(traffic_sql, "src/api/reports/traffic.sql");
     "sender, session_key, timed, viewed, by_person, site, device_type, origins, began, ended, " \
     "first_id, last_id, part_size, names, pages, offsets, first_page, last_page, distinct_id"
 
-/* X(list, its filter, the SQL that the filter tests, where, the fields of a row, help). Lists are
- * added at the end. */
-// clang-format off
-#define BY_ORIGIN(what) "By the " what " of each session's first view"
-#define MASKED(column)  "{{masked}}(" column ")"
-#define LISTS(X)                                                                                  \
-    X("pages", "page", "page", ON_PAGE, entry, "By path, most visitors first")                    \
-    X("referrers", "referrer", "{{origin's owner}}", ON_ORIGIN, rated,                            \
-      BY_ORIGIN("referring host, or its owner's name,"))                                          \
-    X("sources", "source", MASKED("utm_source"), ON_ORIGIN, rated, BY_ORIGIN("utm_source"))       \
-    X("mediums", "medium", MASKED("utm_medium"), ON_ORIGIN, rated, BY_ORIGIN("utm_medium"))       \
-    X("campaigns", "campaign", MASKED("utm_campaign"), ON_ORIGIN, rated,                          \
-      BY_ORIGIN("utm_campaign"))                                                                  \
-    X("countries", "country", "{{country code}}", ON_ORIGIN, rated, BY_ORIGIN("country"))         \
-    X("devices", "device", "device_type", ON_ORIGIN, rated, BY_ORIGIN("$device_type"))            \
-    X("browsers", "browser", "browser", ON_ORIGIN, rated, BY_ORIGIN("$browser"))                  \
-    X("events", "event", MASKED("name"), ON_EVENT, entry, "Events other than views, by name")     \
-    X("operating_systems", "os", "os", ON_ORIGIN, rated, BY_ORIGIN("$os"))                        \
-    X("channels", "channel", "{{channel}}", ON_ORIGIN, rated,                                     \
-      BY_ORIGIN("channel (direct, search, social, email, paid, ai or other)"))                    \
-    X("hosts", "host", "site", ON_HOST, entry, "By the host of each view")                        \
-    X("entry_pages", "entry_page", "entry_path", ON_ENDS, rated, "By each session's first view")  \
-    X("exit_pages", "exit_page", "exit_path", ON_ENDS, entry, "By each session's last view")
-/* Those of traffic_views.c, which have no filter of their own. */
-#define ON_REQUEST "Only if lists names it. "
-#define VIEW_LISTS(X)                                                                             \
-    X("page_times", , , , timed, ON_REQUEST "The time on each page, in the order of pages")       \
-    X("next_pages", , , , neighbour,                                                              \
-      ON_REQUEST "The nearest other page after that of the filter page, which it needs")          \
-    X("previous_pages", , , , neighbour, ON_REQUEST "Like next_pages, for the page before")       \
-    X("live_pages", , , , live, ON_REQUEST "The latest page of each of live_visitors")
-/* Those of traffic_clicks.c. */
-#define CLICK_LISTS(X)                                                                            \
-    X("outbound_links", "outbound_link", "outbound_link", ON_OUTBOUND, clicked,                   \
-      ON_REQUEST "Clicked links to other hosts, by address, or for a viewer by host")             \
-    X("downloads", "download", "download", ON_DOWNLOAD, clicked,                                  \
-      ON_REQUEST "Clicked links to files, by address. It needs the scope query:read")
-#define ALL_LISTS(X) LISTS(X) VIEW_LISTS(X) CLICK_LISTS(X)
-#define FILTERS(X)   LISTS(X) CLICK_LISTS(X) X(, "goal_page", "page", ON_GOAL_PAGE)
-// clang-format on
 #define LIST_NAME(list, ...)                              list ", "
 #define LIST_ROW(list, ...)                               list,
-#define FILTER_NAME(list, filter, ...)                    filter ", "
 #define FILTER_ROW(list, filter, subject, condition, ...) {filter, subject, condition},
-
-#define SIZE_FIELD(list, ...) FIELD(INT, list, "Rows", .optional = true),
-#define LIST_FIELD(list, filter, subject, condition, row, help) \
-    FIELD(OBJECTS, list, help, .members = (row), .optional = true),
 
 static const struct traffic_filter {
     const char *name, *subject;
@@ -233,20 +189,26 @@ int traffic_write_periods(struct call *call, struct slice *out, struct err *e)
 /* What the statement computes for the request's lists. */
 struct selection {
     struct buf lists; /* a condition, which is empty if the request has no `lists` */
-    bool origins, entries, exits, pages, events;
+    bool counts;      /* the totals, or a list that is included by default */
+    bool names;       /* pages or events */
+    bool totals, origins, entries, exits, pages, events;
 };
 
 static struct selection select_lists(const struct call *call)
 {
-    struct selection s = {.entries = traffic_wants(call, "entry_pages"),
+    struct selection s = {.counts = traffic_wants_totals(call),
+                          .totals = traffic_wants_totals(call),
+                          .entries = traffic_wants(call, "entry_pages"),
                           .exits = traffic_wants(call, "exit_pages"),
                           .pages = traffic_wants(call, "pages"),
                           .events = traffic_wants(call, "events")};
     bool given = call_input(call, "lists")->given;
 
+    s.names = s.pages || s.events;
     buf_put_cstr(&s.lists, given ? " AND list IN (''" : "");
     for (size_t i = 0; list_names[i] != NULL; i++) {
         if (traffic_wants(call, list_names[i])) {
+            s.counts |= is_included_by_default(list_names[i]);
             s.origins |=
                 is_included_by_default(list_names[i]) && traffic_filters[i].condition == ON_ORIGIN;
             if (given) {
@@ -342,6 +304,8 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
         {"session may pass", .sql = many && by_view ? "{{of a person who may pass}}" : "1"},
         {"view passes", .sql = by_origin ? "{{origin passes}}"
                                          : "{{host passes}} AND notEmpty({{passing pages}})"},
+        {"counts if wanted", .sql = s.counts ? "{{counts}}\n  UNION ALL" : ""},
+        {"is a wanted period", .sql = s.totals ? "list IN ('current', 'previous')" : "0"},
         {"counts",
          .sql = many && !filtered ? "{{counts of many parts}}" : "{{counts of sessions}}"},
         {"and links", .sql = resolved ? "" : " LEFT ANY JOIN links USING (sender)"},
@@ -358,8 +322,7 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
         {"listed events", .sql = s.events ? "sent" : "emptyArrayString()"},
         {"listed country", .sql = traffic_wants(call, "countries") ? "{{country code}}" : "''"},
         {"listed channel", .sql = traffic_wants(call, "channels") ? "{{channel}}" : "''"},
-        {"and pages and events",
-         .sql = s.pages || s.events ? "{{counts of pages and events}}" : ""},
+        {"and pages and events", .sql = s.names ? "{{counts of pages and events}}" : ""},
         {"and if viewed", .sql = s.events ? "" : " AND viewed"},
         {"and unless viewed", .sql = s.pages ? "" : " AND NOT viewed"});
     int r = write_fragments(call, c, variant, &f, e);
@@ -380,7 +343,7 @@ static int write_statement(struct call *call, const struct conditions *c, unsign
                           &report->columns, e);
 }
 
-static int query_traffic(struct call *call, struct err *e)
+int traffic_prepare(struct call *call, struct err *e)
 {
     struct conditions c = {.scope = &derived_from_json};
     int r = traffic_read_filters(call, &c, e);
@@ -395,245 +358,3 @@ static int query_traffic(struct call *call, struct err *e)
     r = r != 0 ? r : traffic_visits_write(call, e);
     return r != 0 ? r : analysis_run(call, e);
 }
-
-static bool next_row(struct json_iter *rows, const char *list, struct slice *row)
-{
-    struct slice name;
-
-    while (json_next_element(rows, row)) {
-        if (json_member(*row, SLICE("list"), &name) && name.len >= 2 &&
-            slice_eq(slice_of(name.ptr + 1, name.len - 2), slice_cstr(list))) {
-            return true;
-        }
-    }
-    return false;
-}
-
-#define COUNT_COLUMNS "visitors", "amount", "session_count", "person_count", "event_count"
-#define RATE_COLUMNS  "bounce_rate", "session_seconds"
-#define ENTRY_COLUMNS "value", "visitors", "amount"
-
-static bool has_member(const struct field *list, const char *name)
-{
-    const struct field *member = list->members;
-
-    while (member->name != NULL && strcmp(member->name, name) != 0) {
-        member++;
-    }
-    return member->name != NULL;
-}
-
-/* The statement's columns for the fields of that list's rows. */
-static const char *const *columns_of(const struct field *list)
-{
-    static const char *const counted[] = {ENTRY_COLUMNS, NULL};
-    static const char *const with_baseline[] = {ENTRY_COLUMNS, "all_visitors", NULL};
-    static const char *const with_rates[] = {ENTRY_COLUMNS, RATE_COLUMNS, "all_visitors", NULL};
-    static const char *const with_time[] = {"value", "session_count", "session_seconds", NULL};
-    static const char *const only_visitors[] = {"value", "visitors", NULL};
-
-    if (has_member(list, "bounce_rate")) {
-        return with_rates;
-    }
-    if (has_member(list, "all_visitors")) {
-        return with_baseline;
-    }
-    if (has_member(list, "seconds")) {
-        return with_time;
-    }
-    return has_member(list, "count") ? counted : only_visitors;
-}
-
-static void put_list(struct buf *out, const struct field *field, struct json_iter rows,
-                     const char *list, const char *const *columns)
-{
-    jw_array(out, field->name);
-    for (struct slice row; next_row(&rows, list, &row);) {
-        jw_object(out, NULL);
-        (void)analysis_put_columns(out, field->members, row, columns);
-        jw_end_object(out);
-    }
-    jw_end_array(out);
-}
-
-static void put_list_sizes(struct call *call)
-{
-    jw_object(call->out, "list_sizes");
-    for (const struct field *field = call->op->output; field->members != NULL; field++) {
-        struct json_iter rows = analysis_rows(call);
-        struct slice row, size;
-
-        if (field->type == FIELD_OBJECTS && traffic_wants(call, field->name)) {
-            bool has_rows =
-                next_row(&rows, field->name, &row) && json_member(row, SLICE("list_size"), &size);
-
-            jw_raw(call->out, field->name, has_rows ? size : SLICE("0"));
-        }
-    }
-    jw_end_object(call->out);
-}
-
-static bool is_filtered(const struct call *call, const char *name)
-{
-    return call_input(call, name)->given && !slice_eq(call_input(call, name)->text, SLICE("{}"));
-}
-
-static bool is_zero(struct slice row, const char *column)
-{
-    struct slice value;
-
-    return json_member(row, slice_cstr(column), &value) && slice_eq(value, SLICE("0"));
-}
-
-static bool is_one_day(struct slice row)
-{
-    struct slice first, last;
-
-    return json_member(row, SLICE("first_date"), &first) &&
-           json_member(row, SLICE("last_date"), &last) && slice_eq(first, last);
-}
-
-static const char *hint_for(const struct call *call, struct slice current)
-{
-    if (!is_zero(current, "has_shared_id")) {
-        return "some cookieless visitors count as one, because their events were stored without a "
-               "daily ID; `tallyman status` names the cause if that still happens";
-    }
-    if (!is_zero(current, "has_daily_ids") && !is_one_day(current)) {
-        return ANALYSIS_DAILY_HINT;
-    }
-    if (!is_zero(current, "event_count") ||
-        !(is_filtered(call, "filters") || is_filtered(call, "person_filters"))) {
-        return NULL;
-    }
-    if (((const struct analysis *)call->state)->plan.share > 1) {
-        return "nobody in the sample of persons matches the filters; exact counts everyone";
-    }
-    return "nothing matches the filters in this period; values must be exactly as the report "
-           "without them lists them";
-}
-
-/* A row's `list` is the name of its field in the output. A period's first row has its totals. */
-static int send_traffic(struct call *call, struct err *e)
-{
-    const struct report_plan *plan = &((const struct analysis *)call->state)->plan;
-    const struct field *field = call->op->output;
-    struct slice current = SLICE("{}");
-
-    for (; field->members != NULL; field++) {
-        struct json_iter rows = analysis_rows(call);
-        struct slice row;
-
-        if (field->type == FIELD_OBJECTS && !traffic_wants(call, field->name)) {
-            continue;
-        }
-        if (field->type == FIELD_OBJECTS) {
-            put_list(call->out, field, rows, field->name, columns_of(field));
-        } else if (next_row(&rows, field->name, &row)) {
-            jw_object(call->out, field->name);
-            const struct field *series = analysis_put_columns(
-                call->out, field->members, row,
-                COLUMNS("first_date", "last_date", "counted_until", COUNT_COLUMNS));
-            put_list(call->out, series, rows, field->name,
-                     COLUMNS("value", COUNT_COLUMNS, RATE_COLUMNS, "partial_days"));
-            (void)analysis_put_columns(call->out, series + 1, row, COLUMNS(RATE_COLUMNS));
-            current = field == call->op->output ? row : current;
-            jw_end_object(call->out);
-        } else {
-            return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned no totals");
-        }
-    }
-    (void)analysis_put_columns(call->out, field, current, COLUMNS("live_visitors"));
-    jw_cstr(call->out, "hint", hint_for(call, current));
-    analysis_put_statement(call);
-    put_list_sizes(call);
-    if (plan->as_of_ms != 0) {
-        jw_time(call->out, "as_of", plan->as_of_ms);
-    }
-    while (strcmp(field->name, "all_visitors") != 0) {
-        field++;
-    }
-    (void)analysis_put_columns(call->out, field, current, COLUMNS("all_visitors", "all_persons"));
-    return 0;
-}
-
-// clang-format off
-#define COUNT_FIELDS                                                 \
-    FIELD(INT, "visitors", "Persons with a page or screen view"),    \
-    FIELD(INT, "views", "Page and screen views"),                    \
-    FIELD(INT, "sessions", "Sessions, counted at their first view"), \
-    FIELD(INT, "persons", "Persons with any event"),                 \
-    FIELD(INT, "events", "All events, including views")
-#define RATE_FIELDS                                                                              \
-    FIELD(NUMBER, "bounce_rate", "The share of sessions with one view, no click and under ten "  \
-          "seconds, from 0 to 1", .nullable = true),                                             \
-    FIELD(NUMBER, "session_seconds", "The mean length of a session", .nullable = true)
-#define VALUE_FIELD    FIELD(TEXT, "value", "Can be passed as a filter, also if it was shortened")
-#define VISITOR_FIELDS VALUE_FIELD, FIELD(INT, "visitors", "Persons")
-#define ENTRY_FIELDS                                                             \
-    VISITOR_FIELDS,                                                              \
-    FIELD(INT, "count", "Views, events, or for entry and exit pages sessions")
-#define BASELINE_FIELD                                                                   \
-    FIELD(INT, "all_visitors", "Only with conversion: its visitors without the goals", \
-          .optional = true)
-
-static const struct field point[] = {
-    FIELD(TEXT, "start", "The interval's first day, or for an hour its local time"), COUNT_FIELDS,
-    RATE_FIELDS, PARTIAL_DAYS_FIELD, {0}};
-static const struct field period[] = {
-    FIELD(TEXT, "from", "The first day"), FIELD(TEXT, "to", "The last day"),
-    FIELD(TEXT, "until", "While the period is running, the one before is counted only up to this "
-          "local time", .nullable = true), COUNT_FIELDS,
-    FIELD(OBJECTS, "series", "Every interval", .members = point), RATE_FIELDS, {0}};
-static const struct field entry[] = {ENTRY_FIELDS, BASELINE_FIELD, {0}};
-static const struct field rated[] = {ENTRY_FIELDS, RATE_FIELDS, BASELINE_FIELD, {0}};
-static const struct field timed[] = {
-    VALUE_FIELD,
-    FIELD(INT, "count", "Views that ended with the page's $pageleave or the session's next view"),
-    FIELD(NUMBER, "seconds", "Their mean length"), {0}};
-static const struct field neighbour[] = {
-    VISITOR_FIELDS, FIELD(INT, "count", "Moves between the two pages"), {0}};
-static const struct field live[] = {VISITOR_FIELDS, {0}};
-static const struct field clicked[] = {VISITOR_FIELDS, FIELD(INT, "count", "Clicks"), {0}};
-static const struct field sizes[] = {ALL_LISTS(SIZE_FIELD) {0}};
-
-const struct operation traffic_operations[] = {
-    {.id = "get-traffic", .summary = "Show visitors, views, sessions and their top lists",
-     .method = HTTP_POST, .path = PROJECT_PATH "/traffic", .status = 200,
-     .command = "analyze traffic",
-     .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ | SCOPE_REPORTS_READ,
-     .effect = EFFECT_READ,
-     .input = FIELDS(PERIOD_FIELDS, INTERVAL_FIELD,
-                     FIELD(OBJECT, "filters", "Any of " FILTERS(FILTER_NAME) "as listed: "
-                           "{\"country\":\"DE\"}. " FILTER_FORMS, .optional = true),
-                     TOP_FIELD("Maximum rows of each list"), EXACT_FIELD, PERSON_FILTERS_FIELD,
-                     MAX_AGE_FIELD,
-                     FIELD(TEXTS, "lists", "The lists to include, by their names in the response; "
-                           "the default is all up to exit_pages. With none, it has only the totals "
-                           "and series",
-                           .max = 100, .optional = true),
-                     FIELD(BOOL, "approximate", "On a large site, allow a faster report whose "
-                           "figures can be older and differ slightly; exact overrides this",
-                           .optional = true),
-                     FIELD(BOOL, "conversion", "Add each row's all_visitors, the divisor of its "
-                           "conversion rate. It needs a goal: the filter event, goal_page, "
-                           "outbound_link or download", .optional = true)),
-     .output = FIELDS(FIELD(OBJECT, "current", "The period", .members = period),
-                      FIELD(OBJECT, "previous", "As many days before it, or the same part of the "
-                            "months before", .members = period),
-                      ALL_LISTS(LIST_FIELD)
-                      FIELD(INT, "live_visitors", "Visitors with an event in the last five "
-                            "minutes, if the period is running", .nullable = true),
-                      FIELD(TEXT, "hint", "Set if the filters match nothing, or if cookieless "
-                            "visitors count as one, or once a day", .nullable = true),
-                      STATEMENT_FIELDS,
-                      FIELD(OBJECT, "list_sizes", "The length of each included list before the "
-                            "limit cut it", .members = sizes),
-                      FIELD(TIME, "as_of", "Only in an approximate report: the time up to which it "
-                            "counts events. Its live_visitors is null", .optional = true),
-                      FIELD(INT, "all_visitors", "Only with conversion: the period's visitors "
-                            "without the goals", .optional = true),
-                      FIELD(INT, "all_persons", "Likewise, its persons", .optional = true)),
-     .state_size = sizeof(struct analysis), .prepare = query_traffic, .reply = send_traffic},
-    {0}};
-// clang-format on

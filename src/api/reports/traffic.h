@@ -40,6 +40,10 @@ int traffic_append(struct call *call, struct buf *out, const char *file, const c
                    const struct sql_value *values, struct err *e) MUST_CHECK;
 /* Whether the response has this list. */
 bool traffic_wants(const struct call *call, const char *list);
+/* Whether it has the periods with their totals and series. */
+bool traffic_wants_totals(const struct call *call);
+/* Writes and starts the request's statement. */
+operation_fn traffic_prepare;
 /* Sets *out to the part of a WITH clause that defines the earlier period. */
 int traffic_write_periods(struct call *call, struct slice *out, struct err *e) MUST_CHECK;
 

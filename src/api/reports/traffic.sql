@@ -92,11 +92,10 @@ all_sessions AS (
 -- person sent (`by_person` is 0).
 ['parts', 'visits', 'origins', 'entry_pages', 'exit_pages', 'pages', 'events'] AS kinds,
 counted AS (
-  {{counts}}
-  UNION ALL
+  {{counts if wanted}}
   -- Every interval has a row, also without events.
-  SELECT is_current, 'parts' AS kind, '' AS name, slot, 0 AS by_person, [] AS people,
-    0 AS amounts, 0 AS sizes, 0 AS entry_count, 0 AS bounces, 0 AS seconds, [] AS live
+  SELECT is_current, 'parts' AS kind, '' AS name, slot, 0 AS by_person, emptyArrayUInt64() AS people,
+    0 AS amounts, 0 AS sizes, 0 AS entry_count, 0 AS bounces, 0 AS seconds, emptyArrayUInt64() AS live
   FROM (SELECT arrayJoin([0, 1]) AS is_current)
   ARRAY JOIN range(1, if(is_current, interval_of(until - 1, first_day), interval_of(earlier_until - 1, earlier_day)) + 2)
     AS slot),
@@ -144,7 +143,7 @@ SELECT list,
   max(by_person = 3) AS has_daily_ids,
   count() OVER (PARTITION BY list{{and is baseline}}) AS list_size{{and baseline figures}}
 FROM {{rows of all lists}}
-WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item != ''{{and list is wanted}})
+WHERE {{is a wanted period}} OR (is_current AND amounts > 0 AND item != ''{{and list is wanted}})
 GROUP BY list, item, k{{and is baseline}}
 {{without the baseline}}
 ORDER BY list, k, visitors DESC, amount DESC, item

@@ -63,14 +63,16 @@ export const freshReport = async (project, name, fields, signal) =>
  * @param {string} project @param {Json} fields @param {string[]} lists @param {AbortSignal} signal
  * @returns {Promise<Json>}
  */
-export async function trafficReport(project, fields, lists, signal) {
+export async function trafficReport(project, fields, lists, signal, path = 'traffic') {
   /** @param {string[]} names */
   async function load(names) {
-    const sent = await send(project, 'traffic', { ...fields, lists: names }, signal);
+    const sent = await send(project, path, { ...fields, lists: names }, signal);
     const responses = Object.fromEntries(names.map((name) => [name, sent.value]));
     return { ...sent, value: { ...sent.value, responses } };
   }
-  const known = await recent.get(JSON.stringify([project, 'lists', fields]), () => load(lists));
+  const known = await recent.get(JSON.stringify([project, 'lists', path, fields]), () =>
+    load(lists),
+  );
   const missing = lists.filter((name) => !known.responses[name]);
   if (missing.length > 0) Object.assign(known.responses, (await load(missing)).value.responses);
   return known;

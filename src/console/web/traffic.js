@@ -174,13 +174,15 @@ export function trafficTab(signal, project) {
         params,
         update,
         people: 'Visitors',
-        load: (lists, current) =>
-          trafficReport(
-            project.id,
-            { ...fields, approximate: undefined, limit: ROWS_MAX },
-            lists,
-            current,
-          ).then(({ responses }) => ({ ...responses[lists[0]], responses })),
+        async load(lists, current) {
+          const exact = { ...fields, approximate: undefined, limit: ROWS_MAX };
+          const loaded = await trafficReport(project.id, exact, lists, current, 'traffic/lists');
+          // The page's own totals name the period.
+          const responses = Object.fromEntries(
+            lists.map((key) => [key, { ...loaded.responses[key], current: result.current }]),
+          );
+          return { ...responses[lists[0]], responses };
+        },
       };
       live.follow(result, view);
       return render(result, view, neighbourCard(result, view));

@@ -39,7 +39,8 @@ PUBLIC_TOKEN = (
              "/v1/screen /v1/s /v1/track /v1/t"))
 # MCP's tools are operations, with their own checks.
 ANY_KEY = listed("GET", "/api/v1/session") | listed("POST", "/mcp")
-VIEWER = ANY_KEY | {f"POST /api/v1/projects/*/{report}" for report in ("traffic", "trend", "funnel", "retention")}
+VIEWER = ANY_KEY | {f"POST /api/v1/projects/*/{report}" for report in (
+    "traffic", "traffic/lists", "trend", "funnel", "retention")}
 # These keep to the caller's project, so the test also looks for the shop's data in their responses.
 OTHER_PROJECT = (ANY_KEY | listed("GET", "/api/v1/projects /api/v1/deliveries")
                  | listed("POST", "/api/v1/artifacts/query /api/v1/releases /api/v1/session/links")

@@ -125,7 +125,8 @@ def test_keys_cannot_widen_their_reach(api):
     assert api("create-instance-key", api.admin, {"scopes": ["query:read"]}).json["error"] == "invalid_key"
 
 
-REPORTS = {"get-traffic": {}, "get-trend": {}, "get-funnel": {"steps": ["a", "b"]}, "get-retention": {}}
+REPORTS = {"get-traffic": {}, "get-traffic-lists": {}, "get-trend": {}, "get-funnel": {"steps": ["a", "b"]},
+           "get-retention": {}}
 
 
 def test_reports_read_opens_only_the_reports(api):

@@ -45,7 +45,7 @@ class Event(NamedTuple):
 def server(request):
     engine, env = ("embedded", {}) if request.param == "unstored" else (request.param, EAGER)
     with serving(engine, "--query-table", "on", env=env) as server:
-        server.sites, server.stores = [Site(server) for _ in range(6)], bool(env)
+        server.sites, server.stores = [Site(server) for _ in range(7)], bool(env)
         server.allow_queries()
         yield server
 
@@ -198,6 +198,25 @@ def test_the_lists_equal_an_independent_count(server, session_ids):
         check(site, Model([event for event in events if event.user in sampled], True).lists({"page": "/"}, share),
               {"page": "/"})
         inflate(1)
+
+
+def test_the_lists_are_the_same_without_the_totals(server):
+    site, names = server.sites.pop(), ["page_times", *NEIGHBOURS]
+    link = {"$external_click_url": "https://b.test/"}
+    click = Event(1, "$autocapture", "/").as_sent(START)
+    site.send([*random_visits(2, 60, [1, ""]), Event(0, VIEW, "/")])
+    assert site.request("POST", "/batch", {
+        "api_key": site.token, "batch": [click | {"properties": click["properties"] | link}]}).status == 200
+    server.settle(site.name)
+    for lists, filters in ((names, {"page": "/"}), (names, {"page": "/", "goal_page": "/pricing"}), ([], {}),
+                           (["page_times", "countries"], {"country": "FR"}), (["outbound_links"], {})):
+        whole = site.report(lists, filters=filters)
+        alone = site.call("get-traffic-lists", "traffic/lists", 200, DAY | {"lists": lists, "filters": filters})
+        assert all(whole[name] and alone[name] == whole[name] for name in lists), lists
+        assert alone["list_sizes"] == whole["list_sizes"]
+        assert whole.keys() - alone.keys() == {"current", "previous", "live_visitors", "hint"}
+    rows = site.call("query-events", "query", 200, {"sql": alone["sql"]})["data"]
+    assert [(row["list"], row["value"]) for row in rows] == [("outbound_links", "https://b.test/")]
 
 
 def test_a_view_ends_once_and_within_its_session(server):
