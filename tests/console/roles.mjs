@@ -121,7 +121,7 @@ const TRAFFIC = {
   async 'every metric and list'() {
     await visitors(10);
     const switches = await page.locator('.result button[aria-pressed]').all();
-    assert.equal(switches.length, 18);
+    assert.equal(switches.length, page.url().includes('#/shared/') ? 20 : 21); // viewers get no downloads
     for (const button of switches.reverse()) { // the first of each group starts as pressed
       await button.click();
       await button.and(page.locator('[aria-pressed=true]')).waitFor();
