@@ -166,7 +166,7 @@ test('Details and its CSV have each row’s bounce rate and session length', asy
     '\ufeff"Referrer","Visitors","Views","Bounce rate (%)","Session length (s)"\n"news.example",2,3,50,90\n"Direct or unknown",2,2,100,0\n');
   await click('Close');
   assert.equal(await downloaded('Download referrers CSV'), '\ufeff"Referrer","Visitors","Views"\n"news.example",2,3\n"Direct or unknown",2,2\n');
-  await see('Countries are approximate', card('Countries'));
+  await see('Approximate, from the visitor’s time zone', card('Countries'));
   await audit('traffic-as-of');
 
   await click('Entry');
