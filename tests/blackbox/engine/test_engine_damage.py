@@ -381,6 +381,7 @@ def test_a_recovered_row_of_an_undone_import_does_not_displace_the_new_import(si
     site.sql("SYSTEM STOP MERGES")
     load("right")
     part = site.sql(f"SELECT any(_part) FROM {TABLE} WHERE distinct_id = 'ann'")
+    wait_for(lambda: len(site.parts()) == 2)  # while the part from before the undo remains, nothing is lost
     site.run("engine", "check")
     shutil.rmtree(site.table() / part)
     site.recover()
