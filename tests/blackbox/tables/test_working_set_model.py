@@ -166,8 +166,9 @@ CHANGES = [*SHORT, "capture", "capture", "capture_for_another_project", "correct
            "import_or_undo", "unlink_as_the_operator", "rebuild", "pass_midnight", "pass_midnight", "kill_the_engine"]
 
 
-@pytest.mark.costly
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8))])
+@pytest.mark.integration
+@pytest.mark.parametrize("seed", [pytest.param(1, marks=pytest.mark.essential),
+                                  *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8))])
 def test_both_paths_agree_after_every_change(workdir, seed):
     """Even seeds begin with stored parts."""
     clock = MovingClock(workdir)
