@@ -167,7 +167,7 @@ def test_tables_as_csv(site):
     assert [row[:4] for row in table("traffic", "--table", "totals")[1:]] == [
         ["2025-03-24", "2025-03-25", "", "2"], ["2025-03-22", "2025-03-23", "", "0"]]
     assert sorted(table("trend", "--table", "totals")[1:]) == [[value, "1", "1", *[""] * 7] for value in ("'007", ODD)]
-    assert table("funnel")[2] == ["", "2", "'=1+1", "1", "50", "1", "86400", '["bob"]', "0", "", "0"]
+    assert table("funnel")[2] == ["", "2", "'=1+1", "1", "50", "1", "86400", '["bob"]', "0", "", "0", "0"]
     assert analyze(site, "retention", "--format", "csv").stdout.splitlines() == [
         '"value","start","persons","returned_0","returned_1","ended"',
         r'\N,"2025-03-24",1,1,1,2', r'\N,"2025-03-25",1,1,\N,1']
