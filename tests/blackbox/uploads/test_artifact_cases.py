@@ -747,6 +747,7 @@ def test_T40_hole_15_paths(own):
     info = door.data / "uploads" / f"{file.id}.info"
     shutil.copy(info, door.data / "secret.info")
     (door.data / "secret").write_bytes(b"secret")
+    wait_for((door.data / "queue-mark").exists)  # the server writes it by itself
     before = tree(door.workdir)
     asked = [("HEAD", "/files/", TUS), ("PATCH", "/files/", {**BODY, "Upload-Offset": 0}), ("GET", "/api/v1/receipts/", {}),
              ("POST", "/files/", {**BODY, "Upload-Offset": 0, "X-HTTP-Method-Override": "PATCH"}), ("GET", "/api/v1/artifacts/", {})]
@@ -768,7 +769,7 @@ def test_T40_hole_15_paths(own):
             assert read_all(sock).split(b" ", 2)[1] in (b"400", b"404"), raw
     (door.data / "secret").unlink()
     (door.data / "secret.info").unlink()
-    assert set(tree(door.workdir)) <= set(before) | {p for p in tree(door.workdir) if p.startswith("trace.")}
+    assert {p for p in tree(door.workdir) if not p.startswith("trace.")} - set(before) == set()
     assert door.head(file) == 0
     works = set()
     for id in (UNKNOWN, UNKNOWN[::-1], file.id[::-1]):
@@ -785,6 +786,7 @@ def test_T40_hole_15_paths(own):
 def test_T40_names_are_no_paths(door):
     """Proves: whatever a filename or another header says, files are made under ids only; joining uploads is refused before it is looked at."""
     names = ["../../x", "/etc/x", "C:\\x", ".", "..", "", "x\0y", "a/b", "\u202ex", "n" * 1024, "n" * 1025, "-rf", "%2e%2e%2fx", "a\nb"]
+    wait_for((door.data / "queue-mark").exists)  # the server writes it by itself
     before = set(tree(door.workdir))
     for name in names:
         file = door.new(os.urandom(10) + name.encode(), "x")
