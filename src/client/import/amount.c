@@ -1,6 +1,7 @@
 /* A cell is split into its digits and what surrounds them. Anything unknown there makes it text. */
 #include "client/import/amount.h"
 
+#include "base/text.h"
 #include "client/import/cell.h"
 
 #define DIGITS "0123456789"
@@ -10,8 +11,8 @@ constexpr size_t AMOUNT_BYTES_MAX = 48;
 /* ---- the digits ---- */
 
 struct plain_number {
-    size_t len; /* 0: the digits are no number */
-    char text[AMOUNT_BYTES_MAX];
+    size_t len;                      /* 0: the digits are no number */
+    char text[AMOUNT_BYTES_MAX + 1]; /* .50 gains a zero */
 };
 
 static bool has(struct slice text, char c)
@@ -54,7 +55,10 @@ static struct plain_number read_number(const struct import_amount *amount, char 
     size_t group_min = mark == '.' && amount->currency.len > 0 ? 2 : 3;
 
     move_digits(&n, &rest, lead);
-    while (lead <= 3 && take_separator(&rest, mark)) {
+    if (lead == 0) {
+        n.text[n.len++] = '0';
+    }
+    while (lead > 0 && lead <= 3 && take_separator(&rest, mark)) {
         group = import_cell_span(rest, DIGITS);
         if (group < group_min || group > 3) {
             return (struct plain_number){};
@@ -141,6 +145,26 @@ static bool take_trailing_minus(struct slice digits, struct slice *after)
     return has_cents(digits) && take_minus(after);
 }
 
+/* Prices without cents are written 5,- in Germany and 5.- in Switzerland. Returns that mark, or 0. */
+static char take_dash_for_cents(struct slice *after)
+{
+    struct slice rest = *after;
+    const char mark = take(&rest, SLICE(",")) ? ',' : take(&rest, SLICE(".")) ? '.' : '\0';
+
+    if (mark == '\0' || !(take(&rest, SLICE("--")) || take_minus(&rest))) {
+        return '\0';
+    }
+    *after = rest;
+    return mark;
+}
+
+/* Whether the text ends with the point of $.50, and not with that of Rs.50. */
+static bool ends_in_decimal_point(struct slice before)
+{
+    return before.len > 0 && before.ptr[before.len - 1] == '.' &&
+           (before.len == 1 || !ascii_alnum_or(before.ptr[before.len - 2], ""));
+}
+
 /* Reads what stands before or after the digits: spaces, a sign, parentheses and one currency. */
 static bool read_affixes(struct slice before, struct slice after, struct import_amount *out)
 {
@@ -203,14 +227,22 @@ bool import_amount_read(struct slice cell, struct import_amount *out)
     while (end > start && (cell.ptr[end - 1] < '0' || cell.ptr[end - 1] > '9')) {
         end--;
     }
+    start -= start < end && ends_in_decimal_point(slice_of(cell.ptr, start));
+    struct slice after = slice_from(cell, end);
+    const char stated_mark = take_dash_for_cents(&after);
+
     *out = (struct import_amount){.digits = slice_of(cell.ptr + start, end - start)};
-    if (start == end || !read_affixes(slice_of(cell.ptr, start), slice_from(cell, end), out)) {
+    if (start == end || !read_affixes(slice_of(cell.ptr, start), after, out)) {
         return false;
     }
     struct slice digits = out->digits;
     bool point = read_number(out, '.').len > 0, comma = read_number(out, ',').len > 0;
     bool is_bare = out->currency.len == 0;
 
+    if (stated_mark != '\0') { /* 1.- without a currency can number a list */
+        out->mark = stated_mark;
+        return !has(digits, stated_mark) && (stated_mark == ',' ? comma : point && !is_bare);
+    }
     if (point && ((!comma && has(digits, '.')) || implies_point(out))) {
         out->mark = '.';
     } else if (comma && !point && has(digits, ',')) {
