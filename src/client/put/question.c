@@ -142,8 +142,9 @@ static bool take_receipt(struct put_job *j, struct put_file *file, struct slice 
 /* With receipt_after = verified, this also happens while a file is delivered again. */
 static bool is_withheld(struct slice answer)
 {
-    return json_field_is(answer, "state", "unavailable") &&
-           slice_starts(json_raw_or_empty(answer, "message"), SLICE("the receipt is withheld"));
+    struct slice value;
+
+    return json_member(answer, SLICE("withheld"), &value) && json_type_of(value) == JSON_TRUE;
 }
 
 /* False if the server has yet to look for it at the destination. */

@@ -60,19 +60,13 @@ static bool worth_waiting(const struct tus_answer *a)
     return a->status == 400 && slice_starts(body, SLICE("ERR_UPLOAD_INTERRUPTED"));
 }
 
-static bool is_withheld(const struct tus_answer *a)
-{
-    return a->status == 503 &&
-           slice_starts(buf_slice(&a->body), SLICE("ERR_NOT_READY: the receipt is withheld"));
-}
-
 /* "SERVER answered 503 to PATCH: ERR_X: text"; and how long it asks to wait. */
 static void describe(struct tus_upload *u, const char *method, const struct tus_answer *a)
 {
     char line[200];
     struct slice body = buf_slice(&a->body);
     u->lost = false;
-    if (is_withheld(a)) {
+    if (a->withheld) {
         u->expires[0] = '\0'; /* the file is accepted */
     }
     u->retry_after_ms = a->has_retry_after ? a->retry_after_ms : UINT64_MAX;

@@ -56,6 +56,7 @@ static void read_headers(const struct client *c, struct tus_answer *a)
     copy_value(client_header(c, "Location"), a->location, sizeof a->location);
     copy_value(client_header(c, "Upload-Expires"), a->expires, sizeof a->expires);
     a->given_up = client_header(c, "Artifact-Given-Up")[0] != '\0';
+    a->withheld = client_header(c, "Artifact-Withheld")[0] != '\0';
     buf_put_cstr(&a->receipt, client_header(c, "Artifact-Receipt"));
 }
 

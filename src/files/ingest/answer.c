@@ -141,6 +141,9 @@ void answer_tus(struct http_request *req, const struct outcome *out, unsigned go
     if (out->accepted) {
         add_receipt(req, &out->receipt);
     }
+    if (out->withheld) {
+        http_add_header(req, "Artifact-Withheld", SLICE("1"));
+    }
     if (out->expires_ms != 0) {
         char date[HTTP_DATE_LEN + 1];
         http_date_text(date, out->expires_ms);

@@ -24,7 +24,7 @@
 #define EXPOSE                                                                       \
     "Location, Upload-Offset, Upload-Length, Upload-Metadata, Upload-Defer-Length, " \
     "Upload-Concat, Upload-Expires, Tus-Resumable, Tus-Version, Tus-Extension, "     \
-    "Tus-Max-Size, Tus-Checksum-Algorithm, Artifact-Receipt"
+    "Tus-Max-Size, Tus-Checksum-Algorithm, Artifact-Receipt, Artifact-Withheld"
 
 /* ---- a request's work ---- */
 

@@ -90,6 +90,7 @@ struct outcome {
     int64_t expires_ms;     /* Upload-Expires; 0: none */
     unsigned retry_after_s; /* 0: none */
     bool accepted;          /* receipt is there: Artifact-Receipt */
+    bool withheld;          /* accepted, but the receipt awaits the file's verification */
     struct receipt receipt;
 };
 

@@ -188,6 +188,7 @@ static void find_state(struct receipts_question *q, struct op *op, struct asked_
         file->state = ASKED_DELETED;
     } else {
         file->state = ASKED_UNAVAILABLE;
+        file->is_withheld = op->out.withheld;
         file->message =
             withheld ? keep(q, slice_cstr(op->out.text)).ptr : "its records cannot be read";
     }
@@ -214,7 +215,10 @@ static void put_file(struct receipts_question *q, const struct asked_file *file)
     if (file->destination != nullptr) {
         jw_cstr(out, "destination", file->destination);
     }
-    if (file->message != nullptr) {
+    if (file->state == ASKED_UNAVAILABLE && file->is_withheld) {
+        jw_bool(out, "withheld", true);
+    }
+    if (file->state != ASKED_ABSENT && file->message != nullptr) {
         jw_cstr(out, "message", file->message);
     }
     jw_end_object(out);

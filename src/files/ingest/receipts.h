@@ -14,6 +14,7 @@ struct asked_file {
     char checksum[BLAKE3_HEX_LEN + 1]; /* of a question by name */
     const char *name;                  /* likewise */
     enum asked_state state;
+    bool is_withheld; /* why it is ASKED_UNAVAILABLE */
     struct slice receipt;
     struct slice record;     /* in the ledger, if it was archived */
     const char *destination; /* the response's field, or nullptr */

@@ -134,6 +134,7 @@ static int check_file(struct checking *c, struct delivery_look *look, struct ask
                       struct err *e)
 {
     const char *project = c->q->named.project;
+    const bool checks_destination = c->q->checks_destination && !file->is_withheld;
     struct delivery_view *view = &c->view;
     bool is_own;
 
@@ -148,9 +149,9 @@ static int check_file(struct checking *c, struct delivery_look *look, struct ask
     }
     if (!is_own || (view->known && is_lost(c->data, view))) {
         file->state = ASKED_ABSENT;
-    } else if (c->q->checks_destination && view->known && view->state == DELIVERY_VERIFIED) {
+    } else if (checks_destination && view->known && view->state == DELIVERY_VERIFIED) {
         seek(c, file);
-    } else if (c->q->checks_destination) {
+    } else if (checks_destination) {
         file->destination = "pending";
     }
     return 0;
@@ -218,7 +219,7 @@ int receipts_check_deliveries(struct receipts_question *q, struct err *e)
     int r = artifact_sink_read(data, slice_cstr(q->named.project), &c->settings, e);
     r = r != 0 ? r : delivery_look_open(data, &look, e);
     for (struct asked_file *file = q->files; r == 0 && file < q->files + q->count; file++) {
-        r = file->state == ASKED_ACCEPTED ? check_file(c, look, file, e) : 0;
+        r = file->state == ASKED_ACCEPTED || file->is_withheld ? check_file(c, look, file, e) : 0;
     }
     delivery_look_close(look);
     if (r == 0 && c->lookup.count > 0) {

@@ -76,6 +76,7 @@ void withhold_receipt(struct op *op)
         return;
     }
     out->accepted = false;
+    out->withheld = true;
     out->has_offset = size > 0 && (op->head || !op->asks);
     out->offset = size - 1;
     if (!op->has_info) {

@@ -241,7 +241,6 @@ def test_a_file_that_the_server_has_lost_is_sent_again(world, workdir, damage, o
         world.cli("park", "give-up", lost)
 
 
-@pytest.mark.parametrize("has_copies", [True, False])
 def test_a_merged_file_is_looked_for_by_its_package(world, workdir, has_copies):
     files = {f"{n}.warc.zst": warc[0] for n, warc in enumerate(warc_files(random.Random(1), workdir, 3))}
     sender, place = in_directory(world, workdir, "--packager=mergewarc", "--package-target=1MB",
@@ -347,6 +346,9 @@ def test_a_receipt_that_is_withheld_again_is_waited_for(bucket):
     bucket.intercept(lambda request: request.command == "PUT" and not go.wait(HANG_SECONDS))
     server.cli("park", "retry", ids["new"], check=0)
     wait_for(lambda: server.get(f"/api/v1/receipts/{ids['new']}").status == 503)
+    assert server.request("HEAD", f"/files/{ids['new']}").headers["artifact-withheld"] == "1"
+    [entry] = sender.ask(object_ids=[ids["new"]], destination_max_age_ms=0).json["files"]
+    assert (entry["state"], entry["withheld"], "destination" in entry) == ("unavailable", True, False)
     with sender.start("put", "p", *sender.server_options, "--verified", sender.folder) as process:
         try:
             assert b"; waiting" in process.stderr.readline()
@@ -356,6 +358,22 @@ def test_a_receipt_that_is_withheld_again_is_waited_for(bucket):
             go.set()
             process.kill()
     assert process.returncode == 0 and bucket.store.get(key) == b"new"
+
+
+def test_a_lost_file_is_sent_again_while_its_receipt_is_withheld(bucket):
+    sender, server = bucket.sender, bucket.sender.world.server
+    server.cli("project", "set", "p", "--receipt-after=verified", check=0)
+    sender.write("new", b"new")
+    lost = sender.send()["new"]
+    bucket.store.delete(f"{lost}/new")
+    server.cli("sinks", "pause", check=0)
+    server.cli("park", "retry", lost, check=0)
+    (copy := server.data / "uploads" / lost).write_bytes(b"NEW")
+    server.cli("sinks", "resume", check=0)
+    wait_for(lambda: server.get(f"/api/v1/artifacts/{lost}").json["delivery"]["state"] == "parked")
+    assert sender.ask(object_ids=[lost]).json["files"] == [{"state": "absent"}] and copy.exists()
+    sent = sender.send("--verified")["new"]
+    assert sent != lost and bucket.store.get(f"{sent}/new") == b"new"
 
 
 def test_a_large_bucket_is_listed_in_pages(bucket):
