@@ -56,12 +56,13 @@ static bool mentions_password(struct slice name)
     return false;
 }
 
-/* Removes what forms add to a field's name, as in password2 or user[password][confirm]. */
+/* Removes what forms add to a field's name, as in password2 or user[password][first]. */
 static struct slice field_stem(struct slice name)
 {
     while (cut_any_ending(&name, WORDS("confirmation", "confirm", "repeat", "again", "verify",
-                                       "new", "old", "current", "%5b", "%5d", "%255b", "%255d", "[",
-                                       "]", "_", "-", ".", "1", "2"))) {
+                                       "new", "old", "current", "[first", "%5bfirst", "[second",
+                                       "%5bsecond", "%5b", "%5d", "%255b", "%255d", "[", "]", "_",
+                                       "-", ".", "1", "2"))) {
     }
     return name;
 }

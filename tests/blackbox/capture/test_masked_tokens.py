@@ -45,14 +45,15 @@ ONCE_STORED = [
     *(f"/?pw=<{value}>&a=1" for value in ("love", "admin", "abc1", "12345", "0815", "12%2134")),
     *(f"/?{name}=<sunshine>" for name in ("user_pass", "user%5Bpass%5D", "loginPass", "admin_pass", "db_pass")),
     *(f"/?{name}=ann&pass=<sunshine>&a=1" for name in ("user", "userName", "user_name", "uname", "login")),
-    "/?user=ann%40b.example&amp;pass=<sunshine>", "/?next=%2F%3Fuser%3Dann%26pass%3D<sunshine>", "/?user_pw=<1234>"]
+    "/?user=ann%40b.example&amp;pass=<sunshine>", "/?next=%2F%3Fuser%3Dann%26pass%3D<sunshine>", "/?user_pw=<1234>",
+    "/?form[plainPassword][first]=<hunter>", "/?password%5Bsecond%5D=<hunter>"]
 # The nearest honest values of those names.
 KEPT = ["/?pin=1", "/?pin=482", "/?pin=true", "/?pin=GPIO17", "/?pin=52.5200,13.4050", "/?pin=99360735500167749",
         "/?pin=14-21-103-030", "/?spin=4821", "/?map_pin=4821", "/?pin_id=4821", "/?pincode=560001", "/?pw=1280",
         "/?pw=1", "/?pw=reset", "/?kpw=hunter2", "/?pwa=standalone", "/?pw=A4", "/?preset_pin=4821",
         *(f"/?{name}={value}" for name in ("pin_code", "pinCode", "user[pincode]", "new_pincode")
           for value in ("110001", "900056", "560+001", "560%20001", "560001,560002", "560", "all")),
-        "/?delivery_pincode=5600", "/?spin_code=4821"]
+        "/?delivery_pincode=5600", "/?spin_code=4821", "/?name[first]=ann"]
 # These are no secrets, but only a guess could tell them from one.
 LOST = ["/?reset_password=<success>", "/?sortKey=<BLACKFRIDAY2026SALE>", "/?code=<BLACKFRIDAY2026SALEFORALL>",
         "/?page_token=<100000>", "/?barcode=<0012345678905123>", "/?pin=<560001>", "/?pw=<forgot>",
@@ -65,7 +66,7 @@ URLS = [*ONCE_STORED, *KEPT, *LOST, *MISSED, "/?user=ann&pw=<1234>", f"/?pincode
         *(f"/?{before}pass=annual" for before in (
             "", "current_", "email=ann%40b.example&", "user=42&", "user=&", "login=true&", "user=ann&plan=pro&",
             "for_user=ann&", "user=ann then open /?")),
-        "/?pw=changed", "/?show_passphrase=1", "/?passphrase_length=24",
+        "/?pw=changed", "/?show_passphrase=1", "/?passphrase_length=24", "/?password_first=later",
         *(f"/?{name}=<{TOKEN}>&page=2" for name in NAMES),
         *(f"/?{name}={value}" for name in ("code", "promoCode", "order[coupon_code]") for value in (
             "BLACKFRIDAY2026SALE", "XK7Q2M9PLW4ZT8RV", "BLACKFRIDAY2026SALEFORAL", "482913", "4006381333931")),
