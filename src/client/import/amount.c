@@ -100,10 +100,11 @@ static bool is_currency(struct slice sign, bool apart)
     static const char *const signs[] = {"$",   "£",   "¥",  "￥",  "฿",   "円", "元",
                                         "US$", "CA$", "C$", "AU$", "A$",  "R$", "NZ$",
                                         "HK$", "MX$", "S$", "NT$", "CN¥", "JP¥"};
-    static const char *const words[] = {"kr",  "kr.", "zł",  "Kč",  "Ft",  "lei", "Rp",  "Rs",
-                                        "Rs.", "Fr.", "USD", "EUR", "GBP", "CHF", "JPY", "CNY",
-                                        "INR", "CAD", "AUD", "NZD", "BRL", "MXN", "SEK", "NOK",
-                                        "DKK", "PLN", "CZK", "HUF", "ZAR", "SGD", "HKD", "KRW"};
+    static const char *const words[] = {
+        "kr",  "kr.", "zł",  "Kč",  "Ft",  "lei", "Rp",  "Rs",  "Rs.", "Fr.",  "USD", "EUR", "GBP",
+        "CHF", "JPY", "CNY", "INR", "CAD", "AUD", "NZD", "BRL", "MXN", "SEK",  "NOK", "DKK", "PLN",
+        "CZK", "HUF", "ZAR", "SGD", "HKD", "KRW", "TL",  "TRY", "руб", "руб.", "RUB", "грн", "UAH",
+        "RON", "AED", "SAR", "ILS", "THB", "IDR", "VND", "RM",  "MYR", "TWD",  "ARS", "CLP", "NGN"};
     bool found = sign.len == 3 && is_currency_symbol(sign);
 
     for (size_t i = 0; !found && i < sizeof signs / sizeof *signs; i++) {
@@ -195,10 +196,8 @@ static bool read_affixes(struct slice before, struct slice after, struct import_
     if (has_plus && (out->is_negative || (out->currency.len == 0 && !has_cents(out->digits)))) {
         return false; /* +49 can begin a phone number */
     }
-    if (out->currency.len == 0) { /* (555) is no amount */
-        return !is_prefix && (!is_enclosed || has(out->digits, '.') || has(out->digits, ','));
-    }
-    return is_currency(out->currency, apart) && (out->is_negative || !is_enclosed);
+    return (out->currency.len == 0 ? !is_prefix : is_currency(out->currency, apart)) &&
+           (out->is_negative || !is_enclosed);
 }
 
 /* ---- amounts ---- */
@@ -208,6 +207,9 @@ static bool implies_point(const struct import_amount *amount)
 {
     struct slice sign = amount->currency;
 
+    if (slice_eq(sign, SLICE("円")) || slice_eq(sign, SLICE("元"))) { /* these follow them */
+        return has(amount->digits, ',');
+    }
     return sign.len > 0 && sign.ptr < amount->digits.ptr && has(amount->digits, ',') &&
            (slice_eq(sign, SLICE("$")) || slice_eq(sign, SLICE("£")) ||
             slice_eq(sign, SLICE("¥")) || slice_eq(sign, SLICE("￥")) ||
@@ -238,19 +240,21 @@ bool import_amount_read(struct slice cell, struct import_amount *out)
     struct slice digits = out->digits;
     bool point = read_number(out, '.').len > 0, comma = read_number(out, ',').len > 0;
     bool is_bare = out->currency.len == 0;
+    /* With a currency, 1.150.000 is no ID, so its separators show the other mark. */
+    bool is_grouped = !is_bare && (has(digits, '.') || has(digits, ','));
 
-    if (stated_mark != '\0') { /* 1.- without a currency can number a list */
+    if (stated_mark != '\0') {
         out->mark = stated_mark;
-        return !has(digits, stated_mark) && (stated_mark == ',' ? comma : point && !is_bare);
+        return !has(digits, stated_mark) && (stated_mark == ',' ? comma : point);
     }
-    if (point && ((!comma && has(digits, '.')) || implies_point(out))) {
+    if (point && ((!comma && (has(digits, '.') || is_grouped)) || implies_point(out))) {
         out->mark = '.';
-    } else if (comma && !point && has(digits, ',')) {
+    } else if (comma && !point && (has(digits, ',') || is_grouped)) {
         out->mark = ',';
     }
     out->may_be_list = is_bare && import_cell_span(digits, DIGITS ",") == digits.len;
-    out->may_be_a_code =
-        is_bare && has(digits, ' ') && import_cell_span(digits, DIGITS " ") == digits.len;
+    out->may_be_a_code = is_bare && (has(digits, ' ') || has(cell, '(')) &&
+                         import_cell_span(digits, DIGITS " ") == digits.len;
     return (point || comma) && !(is_bare && is_ip_address(digits));
 }
 

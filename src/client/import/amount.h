@@ -14,7 +14,7 @@ struct import_amount {
     bool is_negative;
     char mark;          /* '.' or ',' if the cell shows it, as 0.25 and 1.234,50 do; else 0 */
     bool may_be_list;   /* as 9,5 may, which has no sign and no other separator */
-    bool may_be_a_code; /* as 602 123 456 may, which has only ordinary spaces */
+    bool may_be_a_code; /* as (555) and 602 123 456 may, which have no point or comma */
 };
 
 /* False unless the cell is a number with at least one of the two marks. */
