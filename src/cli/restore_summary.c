@@ -84,7 +84,7 @@ static void put_steps(struct buf *out, const struct restore_result *t, const cha
 
     buf_put_cstr(&what, "deliveries, and backups to the same bucket");
     if (t->newest != 0) {
-        buf_put_cstr(&what, "; the first backup to the same place needs --replace");
+        buf_put_cstr(&what, "; the first backup to the same place can need --replace");
     }
     if (t->pending_mutations != 0) {
         buf_printf(&what, "; pending corrections and deletions of events: %lld",

@@ -168,7 +168,9 @@ static void report_incomplete(const struct restore_result *t, const char *data)
         output_error(
             VERB,
             "damaged files that were not restored: %llu. Copy each to that path in %s from "
-            "another backup, or start the server and run `tallyman park give-up ID`",
+            "another backup, or start the server and run `tallyman park give-up ID` for a file in "
+            "uploads/. If `tallyman verify` then names another file, delete its upload with "
+            "`tallyman artifact delete ID` and send it again",
             (unsigned long long)t->damaged, data);
     }
     if (t->inherits_review) {

@@ -2,6 +2,7 @@
  * without a server beside it (spec/history.md sections 11 and 12, store/verify.h,
  * artifact/verify/verify.h). Prints one JSON report with --json, lines otherwise. Exit 0: no
  * violation; 3: a violation; 1: could not look. */
+#include "backup/backup.h"
 #include "backup/data_loss.h"
 #include "base/hash.h"
 #include "cli/backup_location.h"
@@ -329,7 +330,7 @@ static int run(const char *data, bool chain, bool json, struct verify_head *head
     struct reports all = {.head = head, .queue = {.json = json}, .artifacts = {.json = json}};
     struct err e = {0};
     int code = EXIT_FAILED;
-    if (data_loss_check_rescued(data, &e) != 0 || look(data, &all, &e) != 0) {
+    if (restore_check(data, &e) != 0 || look(data, &all, &e) != 0) {
         output_error("verify", "%s", e.text);
     } else {
         if (json) {
