@@ -188,6 +188,29 @@ void known_disk_remember(const char *data, const char *dir)
     }
 }
 
+static bool load_settled(const char *data, const char *dir, struct record *out)
+{
+    char key[sizeof "files in " + OS_PATH_BYTES];
+    size_t length = strlen(dir);
+
+    while (length > 1 && dir[length - 1] == '/') { /* the same destination, as in place.h */
+        length--;
+    }
+    (void)snprintf(key, sizeof key, "files in %.*s", (int)length, dir);
+    return load(data, key, out);
+}
+
+void known_disk_remember_destination(const char *data, const char *dir)
+{
+    struct record settled, used;
+
+    if (load_settled(data, dir, &settled) && settled.text[0] == '\0' && load(data, dir, &used) &&
+        used.text[0] != '\0') {
+        write_record(data, &settled, used.text);
+    }
+    known_disk_remember(data, dir);
+}
+
 void known_disk_name(const char *data, const char *dir)
 {
     struct record before;
@@ -200,20 +223,8 @@ void known_disk_name(const char *data, const char *dir)
     if (is_new && unmounted) {
         save(data, dir, false); /* its files wait until the disk is back, or it is named again */
     } else if (is_new || (unmounted && !holds_nothing(dir))) {
-        known_disk_remember(data, dir);
+        known_disk_remember_destination(data, dir);
     }
-}
-
-static bool load_settled(const char *data, const char *dir, struct record *out)
-{
-    char key[sizeof "files in " + OS_PATH_BYTES];
-    size_t length = strlen(dir);
-
-    while (length > 1 && dir[length - 1] == '/') { /* the same destination, as in place.h */
-        length--;
-    }
-    (void)snprintf(key, sizeof key, "files in %.*s", (int)length, dir);
-    return load(data, key, out);
 }
 
 enum disk_finding known_disk_sight(const char *data, const char *dir, struct disk_sighting *out)

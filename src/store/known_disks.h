@@ -30,7 +30,10 @@ void known_disk_remember(const char *data, const char *dir);
 void known_disk_name(const char *data, const char *dir);
 
 /* A destination has a second record: of the disk that has its delivered files. The first cannot
- * serve, because any use of the directory updates it. */
+ * serve, because any use of the directory updates it. So before it does what known_disk_remember
+ * does, this copies the first record if there is no second yet. */
+void known_disk_remember_destination(const char *data, const char *dir);
+
 struct disk_sighting {
     char record[160]; /* what known_disk_settle writes; "" if there is nothing new */
     bool replaced;    /* the directory is usable, and on another disk than its files were */

@@ -191,9 +191,10 @@ static bool was_collected(struct deliver_slot *s, const struct owner *owner)
         return true;
     }
     atomic_store(&s->checking, true);
-    (void)known_disk_sight(s->d->options->data, directory, &s->disk);
+    enum disk_finding finding = known_disk_sight(s->d->options->data, directory, &s->disk);
     atomic_store(&s->checking, false);
-    return !s->disk.replaced && atomic_load(&s->d->disks.replacements) == s->disk_replacements;
+    return finding == DISK_PRESENT && !s->disk.replaced &&
+           atomic_load(&s->d->disks.replacements) == s->disk_replacements;
 }
 
 /* PURGE_DONE: the local copy may be deleted now. */
