@@ -146,7 +146,7 @@ static bool take_trailing_minus(struct slice digits, struct slice *after)
     return has_cents(digits) && take_minus(after);
 }
 
-/* Prices without cents are written 5,- in Germany and 5.- in Switzerland. Returns that mark, or 0. */
+/* A price without cents is 5,- in Germany and 5.- in Switzerland. Returns that mark, or 0. */
 static char take_dash_for_cents(struct slice *after)
 {
     struct slice rest = *after;

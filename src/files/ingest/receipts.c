@@ -179,7 +179,8 @@ static void find_state(struct receipts_question *q, struct op *op, struct asked_
                     : deleted_project_check_file(data, q->named.project, (int64_t)accepted_at, &e);
     withhold_receipt(op);
     bool withheld = found == FOUND_ACCEPTED && !op->out.accepted;
-    if (owned == ERR_NOT_FOUND || (!deleted && (marked || unknown))) {
+    bool lost = withheld && op->out.code == ERR_GONE;
+    if (owned == ERR_NOT_FOUND || (!deleted && (marked || unknown || lost))) {
         file->state = ASKED_ABSENT;
     } else if (owned == 0 && receipt.len > 0 && !withheld) {
         file->state = deleted ? ASKED_DELETED : ASKED_ACCEPTED;
@@ -215,10 +216,10 @@ static void put_file(struct receipts_question *q, const struct asked_file *file)
     if (file->destination != nullptr) {
         jw_cstr(out, "destination", file->destination);
     }
-    if (file->state == ASKED_UNAVAILABLE && file->is_withheld) {
+    if (file->is_withheld) {
         jw_bool(out, "withheld", true);
     }
-    if (file->state != ASKED_ABSENT && file->message != nullptr) {
+    if (file->message != nullptr) {
         jw_cstr(out, "message", file->message);
     }
     jw_end_object(out);

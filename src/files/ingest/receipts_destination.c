@@ -5,10 +5,10 @@
  * project's own files cause a lookup. */
 #include <stdio.h>
 
+#include "files/ingest/local_copy.h"
 #include "files/ingest/receipts.h"
 #include "files/package/delivery.h"
 #include "files/package/delivery_reader.h"
-#include "files/package/package_internal.h"
 #include "files/package/recheck.h"
 #include "os/os.h"
 #include "store/sql.h"
@@ -45,23 +45,6 @@ static bool has_parked_files(const char *data, const char *project)
     }
     sqlite3_close(db);
     return r == 0 && parked != 0;
-}
-
-static bool has_local_copy(const char *data, const char *object_id, uint64_t size_bytes)
-{
-    char path[PACKAGE_PATH_BYTES];
-    struct os_stat st;
-
-    (void)snprintf(path, sizeof path, "%s/uploads/%s", data, object_id);
-    return os_stat(path, &st) == 0 && st.size == size_bytes;
-}
-
-/* Every remedy for lost or damaged bytes asks for "the original" ones. */
-static bool is_lost(const char *data, const struct delivery_view *view)
-{
-    return view->state == DELIVERY_PARKED &&
-           (strstr(view->way_out, "the original") != nullptr ||
-            !has_local_copy(data, view->object_id, view->size_bytes));
 }
 
 static bool is_at_current_destination(const struct checking *c)
@@ -104,7 +87,8 @@ static void seek(struct checking *c, struct asked_file *file)
     const int64_t ago_ms = (int64_t)os_clock_real_ms() - view->verified_at * 1000;
     bool is_recent = ago_ms >= 0 && (uint64_t)ago_ms <= c->q->max_age_ms;
 
-    if (c->settings.consumers_remove || (is_recent && is_at_current_destination(c))) {
+    if (!view->unconfirmed &&
+        (c->settings.consumers_remove || (is_recent && is_at_current_destination(c)))) {
         file->destination = "present";
         return;
     }
@@ -134,7 +118,6 @@ static int check_file(struct checking *c, struct delivery_look *look, struct ask
                       struct err *e)
 {
     const char *project = c->q->named.project;
-    const bool checks_destination = c->q->checks_destination && !file->is_withheld;
     struct delivery_view *view = &c->view;
     bool is_own;
 
@@ -147,11 +130,11 @@ static int check_file(struct checking *c, struct delivery_look *look, struct ask
         }
         is_own = !view->known || strcmp(view->project, project) == 0;
     }
-    if (!is_own || (view->known && is_lost(c->data, view))) {
+    if (!is_own || (view->known && local_copy_is_lost(c->data, view))) {
         file->state = ASKED_ABSENT;
-    } else if (checks_destination && view->known && view->state == DELIVERY_VERIFIED) {
+    } else if (c->q->checks_destination && view->known && view->state == DELIVERY_VERIFIED) {
         seek(c, file);
-    } else if (checks_destination) {
+    } else if (c->q->checks_destination) {
         file->destination = "pending";
     }
     return 0;
@@ -191,8 +174,12 @@ static void look_up(struct checking *c)
             file->destination = result == LOOKUP_UNCHECKED ? "unchecked" : "unknown";
             file->message = c->lookup.why.text;
         } else if (c->sought[i].purged ||
-                   !has_local_copy(c->data, file->id, c->sought[i].size_bytes)) {
+                   !local_copy_exists(c->data, file->id, c->sought[i].size_bytes)) {
             file->state = ASKED_ABSENT;
+        } else if (c->settings.consumers_remove) { /* only the operator knows if they have it */
+            file->destination = "unknown";
+            file->message = "the file has been missing there since a restore or a change of disk; "
+                            "the server's status has the remedy";
         } else {
             resend(c, file, until_ns);
         }
@@ -219,7 +206,7 @@ int receipts_check_deliveries(struct receipts_question *q, struct err *e)
     int r = artifact_sink_read(data, slice_cstr(q->named.project), &c->settings, e);
     r = r != 0 ? r : delivery_look_open(data, &look, e);
     for (struct asked_file *file = q->files; r == 0 && file < q->files + q->count; file++) {
-        r = file->state == ASKED_ACCEPTED || file->is_withheld ? check_file(c, look, file, e) : 0;
+        r = file->state == ASKED_ACCEPTED ? check_file(c, look, file, e) : 0;
     }
     delivery_look_close(look);
     if (r == 0 && c->lookup.count > 0) {

@@ -4,6 +4,7 @@
  * Only a purge, which follows verification, or a deletion removes the .info of an accepted upload.
  * If the .info or the index cannot be read for now, the receipt is withheld. */
 #include "files/ingest/internal.h"
+#include "files/ingest/local_copy.h"
 #include "files/package/delivery.h"
 #include "files/package/file_deletion.h"
 #include "os/os.h"
@@ -14,32 +15,46 @@
 #define WAITERS_MAX  64 /* each has a thread; further requests get their 503 at once */
 #define RETRY_S      5
 
-static bool is_verified(const struct op *op)
+enum fate : uint8_t { FATE_OPEN, FATE_VERIFIED, FATE_LOST };
+
+static enum fate read_fate(const struct op *op)
 {
+    const char *data = op->a->options.data;
     struct delivery_view view;
     struct err e = {0};
 
-    return delivery_view_read(op->a->options.data, slice_cstr(op->out.receipt.object_id), &view,
-                              &e) == 0 &&
-           view.known && view.state == DELIVERY_VERIFIED;
+    if (delivery_view_read(data, slice_cstr(op->out.receipt.object_id), &view, &e) != 0 ||
+        !view.known) {
+        return FATE_OPEN;
+    }
+    return view.state == DELIVERY_VERIFIED   ? FATE_VERIFIED
+           : local_copy_is_lost(data, &view) ? FATE_LOST
+                                             : FATE_OPEN;
 }
 
-static bool wait_until_verified(const struct op *op)
+static enum fate wait_for_fate(const struct op *op)
 {
     uint64_t end_ns = os_clock_mono_ns() + WAIT_NS;
     bool may_wait = atomic_fetch_add(&op->a->receipt_waiters, 1) < WAITERS_MAX;
-    bool verified = false;
+    enum fate fate = FATE_OPEN;
     int pause_ms = PAUSE_MS_MIN;
 
-    while (may_wait && !verified && os_clock_mono_ns() < end_ns &&
+    while (may_wait && fate == FATE_OPEN && os_clock_mono_ns() < end_ns &&
            !uploads_stopping(op->a->uploads) &&
            !file_is_deleted(op->a->options.data, op->out.receipt.object_id)) {
         (void)os_poll_in(-1, pause_ms);
         pause_ms = pause_ms * 2 < PAUSE_MS_MAX ? pause_ms * 2 : PAUSE_MS_MAX;
-        verified = is_verified(op);
+        fate = read_fate(op);
     }
     atomic_fetch_sub(&op->a->receipt_waiters, 1);
-    return verified;
+    return fate;
+}
+
+static void answer_gone(struct op *op, const char *why)
+{
+    op->out = (struct outcome){0};
+    op->location = false;
+    outcome_fail(&op->out, ERR_GONE, why);
 }
 
 /* The receipt would tell the sender that the file has reached its destination. */
@@ -50,9 +65,7 @@ static void withhold_if_deleted_unverified(struct op *op)
 
     if (file_deletion_read(op->a->options.data, op->out.receipt.object_id, &deletion, &e) != 0 ||
         deletion.receipt_withheld) {
-        op->out = (struct outcome){0};
-        op->location = false;
-        outcome_fail(&op->out, ERR_GONE, "the file was deleted before it was verified");
+        answer_gone(op, "the file was deleted before it was verified");
     }
 }
 
@@ -72,7 +85,15 @@ void withhold_receipt(struct op *op)
         return;
     }
     bool waits = op->awaits_receipt && out->code == 0;
-    if (is_verified(op) || (waits && op->has_info && wait_until_verified(op))) {
+    enum fate fate = read_fate(op);
+
+    if (fate == FATE_OPEN && waits && op->has_info) {
+        fate = wait_for_fate(op);
+    }
+    if (fate == FATE_LOST) { /* its sender has no receipt, so it still has the file */
+        answer_gone(op, "the server's copy was lost or damaged before it was verified");
+    }
+    if (fate != FATE_OPEN) {
         return;
     }
     out->accepted = false;

@@ -73,6 +73,7 @@ struct delivery_view {
     int64_t delivery_updated_at;               /* 0: there is no delivery yet */
     bool late;                                 /* sent, and should have been seen long ago */
     bool check_requested; /* verified, and a retry asks to check the destination again */
+    bool unconfirmed;     /* verified, but not seen there since a restore or a change of disk */
     bool built;           /* the package is sealed: hashes compared, sidecars synced */
     char package_id[65];
     char sink[32];

@@ -86,6 +86,8 @@ static int take_delivery(struct sqlite3_stmt *st, struct delivery_view *out, str
     }
     out->check_requested =
         sqlite3_column_int64(st, VIEW_DUE) == strtol(INDEX_CHECK_REQUESTED, NULL, 10);
+    out->unconfirmed =
+        sqlite3_column_int64(st, VIEW_DUE) <= strtol(INDEX_RESTORED_DUE, nullptr, 10);
     out->sent_at = sqlite3_column_int64(st, VIEW_SENT);
     out->verified_at = sqlite3_column_int64(st, VIEW_VERIFIED);
     out->delivery_updated_at = sqlite3_column_int64(st, VIEW_DELIVERY_UPDATED);

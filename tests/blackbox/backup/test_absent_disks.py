@@ -3,12 +3,14 @@ import datetime
 import shutil
 import subprocess
 import time
+from types import SimpleNamespace
 
 import pytest
 from backup_kit import problems
 from file_delivery import running
 from file_steps import delivered, problems as problems_of, restore
 from file_systems import mounts  # noqa: F401
+from folder_sender import FolderSender
 from tracer import wrapper
 from waiting import wait_for
 
@@ -258,6 +260,26 @@ def test_a_new_disk_is_not_taken_for_consumers_that_removed_everything(world, ca
     world.wait_kept(file, "is missing")
     world.cli("sinks", "resume", "--reviewed")
     world.wait_purged(file)
+
+
+def test_a_disk_that_is_replaced_before_the_first_round_of_checks_is_noticed(world):
+    assert world.server.stop() == 0
+    world.server.env["TALLYMAN_DELIVERY_BACKOFF_MS"] = "60000"  # also the time between two rounds
+    world.server.start()
+    delivered(world, world.directory_project())  # the round at the start is over
+    place = world.mounts.mount(world.workdir / "films", world.mounts.image("old"))
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key", "--consumers-remove")
+    sender = FolderSender(world, "films", world.workdir, {"a": b"first"})
+    file = SimpleNamespace(id=sender.send("--verified")["a"])
+    world.mounts.unmount(place)
+    world.mounts.mount(place, world.mounts.image("new"))
+    (place / "new-disk").touch()
+    delivered(world, place)
+    world.cli("project", "set", "films", "--retention", "1s")
+    wait_for(lambda: "is on a new disk" in world.server.log or world.local(file).get("purged_at"))
+    assert (world.data / "uploads" / file.id).read_bytes() == b"first"
+
+    assert sender.send("--verified", code=1) == {"a": "failed"} and "change of disk" in sender.message
 
 
 def test_an_absent_disk_is_not_taken_for_consumers_that_removed_everything(world):

@@ -241,6 +241,7 @@ def test_a_file_that_the_server_has_lost_is_sent_again(world, workdir, damage, o
         world.cli("park", "give-up", lost)
 
 
+@pytest.mark.parametrize("has_copies", [True, False])
 def test_a_merged_file_is_looked_for_by_its_package(world, workdir, has_copies):
     files = {f"{n}.warc.zst": warc[0] for n, warc in enumerate(warc_files(random.Random(1), workdir, 3))}
     sender, place = in_directory(world, workdir, "--packager=mergewarc", "--package-target=1MB",
@@ -374,6 +375,26 @@ def test_a_lost_file_is_sent_again_while_its_receipt_is_withheld(bucket):
     assert sender.ask(object_ids=[lost]).json["files"] == [{"state": "absent"}] and copy.exists()
     sent = sender.send("--verified")["new"]
     assert sent != lost and bucket.store.get(f"{sent}/new") == b"new"
+
+
+@pytest.mark.parametrize("command", ["put", "resume"])
+def test_an_upload_that_waits_for_the_receipt_of_a_lost_file_begins_again(bucket, command):
+    sender, server = bucket.sender, bucket.sender.world.server
+    server.cli("project", "set", "p", "--receipt-after=verified", check=0)
+    server.cli("sinks", "pause", check=0)
+    sender.write("new", b"new")
+    earlier = set(server.data.glob("receipts/*.json"))
+    with sender.start("put", "p", *sender.server_options, sender.folder) as process:
+        try:
+            [receipt] = wait_for(lambda: set(server.data.glob("receipts/*.json")) - earlier)
+        finally:
+            process.kill()
+    (server.data / "uploads" / receipt.stem).unlink()
+    server.cli("sinks", "resume", check=0)
+    wait_for(lambda: server.request("HEAD", f"/files/{receipt.stem}").status == 410)
+    result = sender.run(command, *["p", *sender.server_options, sender.folder] * (command == "put"))
+    assert result.returncode == 0, result.stderr
+    assert [bucket.store.get(key) for key in bucket.store.keys() if key.endswith("/new")] == [b"new"]
 
 
 def test_a_large_bucket_is_listed_in_pages(bucket):
