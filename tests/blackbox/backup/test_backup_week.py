@@ -7,6 +7,7 @@ import pytest
 from artifact_world import ENV
 from backup_kit import Timeline, append, numbers, upload
 from file_systems import mounts  # noqa: F401
+from waiting import wait_for
 
 pytestmark = [pytest.mark.no_engine, pytest.mark.costly]
 
@@ -59,6 +60,7 @@ def test_a_days_extra_backups_make_room_before_any_days_last(mounts, make_server
     disk = mounts.mount(workdir / "disk", mounts.image("disk", mib=32))
     time, place = Timeline(make_server, workdir), disk / "backups"
     append(time.server, "large", 900_000)
+    wait_for(lambda: "deliver: ready" in time.server.log)  # its database is a tenth of each backup
     size = json.loads(time.backup(0, place, "--json").stdout)["bytes"]
     with open(disk / "filler", "wb") as filler:  # room for eight, which seven nightly backups need
         os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(disk).free - size * 77 // 10)
