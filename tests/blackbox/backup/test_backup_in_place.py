@@ -111,6 +111,7 @@ def test_a_refusal_leaves_the_copy_and_its_record_unchanged(site):
     site.server.stop()
     site.remote.backup(site.data)
     before = {name: site.copy(name).read_bytes() for name in (STORE, DELIVERY, "lineage")}
+    (site.data / "queue-mark").unlink()  # which would refuse the older database before the copy is opened
     for name, content, reason in [("journal/tail.ndjson", b"", "its history has 0 events"),
                                   ("head.key", b"0" * 64, "head.key is missing or different"),
                                   (STORE, older, "lacks captured events")]:

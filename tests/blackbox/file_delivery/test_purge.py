@@ -194,7 +194,7 @@ def backup_held(world, place, name):
     while not list(place.glob(f"*/{name}")):
         assert process.poll() is None, process.communicate()
     process.send_signal(signal.SIGSTOP)
-    assert list(place.glob("*/proofs")) and not list(place.glob("*/proofs/*")), "it came too late"
+    assert not list(place.glob("*/proofs")), "it came too late"
     return process
 
 
