@@ -30,7 +30,7 @@ def test_the_digest_has_the_last_whole_week_and_the_alert_only_a_bad_day(make_se
         return [event("signup", f"{day}-{n}", f"{day}T06:00:00") for n in range(count)]
 
     def post(events):
-        return f"""tallyman project show bakery --json | jq '{{api_key: .capture_token, batch: {json.dumps(events)}}}' |
+        return f"""tallyman project show patisserie --json | jq '{{api_key: .capture_token, batch: {json.dumps(events)}}}' |
   curl -fsS -d @- http://127.0.0.1:8080/batch && tallyman wait"""
 
     edges = f"{before}T23:59:59", f"{monday}T00:00:00", f"{sunday}T23:59:59", f"{after}T00:00:00"
@@ -38,7 +38,7 @@ def test_the_digest_has_the_last_whole_week_and_the_alert_only_a_bad_day(make_se
     events += [event("paid", edges[0], time, revenue=10**n) for n, time in enumerate(edges)]
     events += [signup for days_ago in range(2, 15) for signup in signups(days_ago, 4)] + signups(1, 1)
     check_page(f"""```sh
-tallyman project create bakery
+tallyman project create patisserie
 {post(events)}
 ```
 {section}
@@ -56,9 +56,9 @@ Signups yesterday: 1, usually 4
 ```sh
 {post(signups(1, 2))}
 echo "mail: [$({alert})]"
-tallyman saved-report delete bakery daily-signups --yes
+tallyman saved-report delete patisserie daily-signups --yes
 echo "failure: $({alert})"
-tallyman saved-report save bakery week-revenue trend --replace \\
+tallyman saved-report save patisserie week-revenue trend --replace \\
   --request '{{"range":"last_week","event":"paid","sum":"amount","breakdown":"$first_channel"}}'
 {digest}
 ```
