@@ -17,7 +17,8 @@ MIB = 1 << 20
 UNKNOWN = "0123456789abcdef0123456789abcdef"
 PAGE = "https://page.example"
 EXPOSED = {"location", "upload-offset", "upload-length", "upload-metadata", "upload-expires", "tus-resumable", "tus-version", "tus-extension",
-           "tus-max-size", "tus-checksum-algorithm", "artifact-receipt", "retry-after", "upload-defer-length", "upload-concat"}
+           "tus-max-size", "tus-checksum-algorithm", "artifact-receipt", "retry-after", "upload-defer-length", "upload-concat",
+           "artifact-withheld"}
 ALONE = ("--no-deliver", "--min-free-bytes", "1")
 
 
