@@ -265,7 +265,7 @@ static inline void traffic_library(struct traffic_writer *w)
     traffic_digits(traffic_digits(insert_id, payload_next(&state), 36, 8), w->detail, 36, 8);
     traffic_put_time(started, traffic_time_ms(w->traffic, w->step.first) - 30);
     w->at = traffic_put(w->at,
-                        "\"$lib\":\"web\",\"$lib_version\":\"1.467.18\",\"$insert_id\":\"%s\","
+                        "\"$lib\":\"web\",\"$lib_version\":\"1.470.3\",\"$insert_id\":\"%s\","
                         "\"$time\":%u.%03u,\"$sdk_dist_channel\":\"npm\","
                         "\"$initialization_time\":\"%s\","
                         "\"$configured_session_timeout_ms\":1800000,\"distinct_id\":\"%s\","

@@ -53,7 +53,8 @@ standalone('outage: a page with any printed snippet paints and runs its scripts'
   const codes = new Set(printed.map(({ code }) => withToken(withAddress(code.trim(), server.url), token)))
   const { url, addSite } = await startApp(world)
   const sites = [...codes].map((code, number) => ({ code, root: `/${number}` }))
-  assert.equal(sites.filter(isHtml).length, 8, 'the guides and the console agree: the script alone and with three calls, and four forms of posthog-js')
+  assert.equal(sites.filter(isHtml).length, 11,
+    'the guides and the console agree: the script alone, with params and with five calls, and four forms of posthog-js')
   for (const { root, code } of sites) await addSite(root, code, 'path')
 
   async function visitAll() {

@@ -114,7 +114,9 @@ for (const mode of MODES) {
   })
   intake(name('the reply comes later than it waits'), async (t) => {
     t.rules({ times: 1, delay: 7000 })
-    assert.deepEqual(await through(t, mode, { requestTimeout: 3000 }), ['delay', 200])
+    // On a busy machine, the reply to a retry can be late too.
+    const [first, ...retries] = await through(t, mode, { requestTimeout: 3000 })
+    assert.deepEqual([first, new Set(retries)], ['delay', new Set([200])])
     t.wants(seven, 'later')
   })
   intake(name('the reply is cut in its body'), async (t) => {

@@ -2,7 +2,7 @@
 import fs from 'node:fs'
 
 const BROWSER_LANGUAGE = /^(html|jsx?|javascript|tsx?|typescript)$/
-const BROWSER_CODE = /<script|posthog\.init\(|api_host\s*:|cdnURL\s*:|configUrl\s*:|AnalyticsBrowser\.|new (Uppy|RudderAnalytics)\b/
+const BROWSER_CODE = /<script(?!>$)|posthog\.init\(|api_host\s*:|cdnURL\s*:|configUrl\s*:|AnalyticsBrowser\.|new (Uppy|RudderAnalytics)\b/
 const FENCE = /^ *```(\w*).*\n([^]*?)^ *```$/gm
 
 const read = (file) => fs.readFileSync(`${process.env.ROOT}/${file}`, 'utf8')
@@ -62,8 +62,9 @@ export const guideSnippet = (url, token, options) => withToken(withAddress(htmlS
 
 export const isUpload = ({ code }) => code.includes('new Uppy')
 
+// A path below /t stands for the site's own proxy, whose recipes have a test of their own.
 export const withAddress = (code, url) =>
-  code.replace(/http:\/\/127\.0\.0\.1:8080|http:\/\/\$listen|https:\/\/[\w.]+\.(example(\.com)?|posthog\.com)/g, url)
+  code.replace(/(?<=src=")\/t(?=\/)|http:\/\/127\.0\.0\.1:8080|http:\/\/\$listen|https:\/\/[\w.]+\.(example(\.com)?|posthog\.com)/g, url)
 
 export const withToken = (code, token) => code.replace(/tmc_…|\$token|phc_Your\w+/g, token)
 
