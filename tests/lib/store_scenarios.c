@@ -308,7 +308,7 @@ const struct store_scenario store_scenarios[] = {
     {"turns", run_turns, true, 0, 7, 24},       {"deliver", run_deliver, true, 0, 8, 24},
     {"merge", run_merge, true, 0, 7, 24},       {"checkpoint", run_checkpoint, true, 0, 7, 16},
     {"reopen", run_reopen, true, 0, 7, 16},     {"large", run_large, true, 0, 6, 12},
-    {"full", run_full, true, 832u << 10, 5, 6}, {"scrub", run_scrub, true, 0, 5, 6},
+    {"full", run_full, true, 960u << 10, 5, 6}, {"scrub", run_scrub, true, 0, 5, 6},
 };
 const unsigned store_scenario_count = sizeof store_scenarios / sizeof *store_scenarios;
 
