@@ -104,6 +104,7 @@ static void put_back(const struct fixture *f, const struct images *is)
     char path[FIXTURE_PATH];
     fixture_remove(f, "-shm");
     fixture_remove(f, "-journal");
+    fixture_remove_mark(f);
     fixture_path(f, "", path);
     fixture_write(path, is->db, is->db_size);
     fixture_remove(f, "-wal");

@@ -24,6 +24,7 @@
 #include "base/hash.h"
 #include "os/os.h"
 #include "store/db.h"
+#include "store/queue_mark.h"
 #include "store/schema.h"
 #include "store/verify/verify.h"
 #include "tests/lib/modeldisk.h"
@@ -82,6 +83,12 @@ FIXTURE_MAY void fixture_remove(const struct fixture *f, const char *suffix)
     assert_true(unlink(path) == 0 || errno == ENOENT);
 }
 
+/* A store that has run refuses the database that it had before. */
+FIXTURE_MAY void fixture_remove_mark(const struct fixture *f)
+{
+    assert_int_equal(queue_mark_remove(f->data, &(struct err){}), 0);
+}
+
 FIXTURE_MAY bool fixture_exists(const struct fixture *f, const char *suffix)
 {
     char path[FIXTURE_PATH];
@@ -96,6 +103,7 @@ FIXTURE_MAY void fixture_restore(const struct fixture *f)
     fixture_remove(f, "-wal");
     fixture_remove(f, "-shm");
     fixture_remove(f, "-journal");
+    fixture_remove_mark(f);
     fixture_path(f, "", path);
     fixture_write(path, f->good, f->good_size);
 }
