@@ -113,7 +113,8 @@ def check_start():
     sh("docker compose down -v")
     assert sh("podman volume ls -q").split() == ["tallyman_backups"]
     assert "backup 1 of" in sh("docker compose run --rm backup restore /var/backups/tallyman --list")
-    sh("docker compose down -v; echo TALLYMAN_HOST=tally.localhost >.env")  # as the last release began
+    # As in an installation that began before 0.13.0, the volumes are now named after the folder.
+    sh("docker compose down -v; echo TALLYMAN_HOST=tally.localhost >.env; podman volume create clone_backups")
 
 
 def check_update():

@@ -114,7 +114,7 @@ def refuses(port):
 
 
 def upgrade():
-    sh("dpkg --install old/*.deb; tallyman --version | grep -F 0.12.0")
+    sh("dpkg --install old/*.deb; tallyman --version | grep -F 0.13.0")
     eventually(lambda: sh("tallyman project list --json"), "the released server")
     visitors = Visitors()
     visitors.send(DIRECT)

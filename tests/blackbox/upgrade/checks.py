@@ -82,6 +82,23 @@ def check_the_visits_lack_the_erased_user(site, released):
     assert_contains(site.approximate_traffic(), expected, "traffic")
 
 
+def check_imported_orders(site):
+    """The release delivered the first order, and left the second in the queue."""
+    assert site.table("SELECT JSONExtractString(properties, 'note'), JSONExtractRaw(raw, 'properties') "
+                      "FROM tallyman.events_v2 FINAL WHERE event = 'order'") == ["Zoë 雪\t{}"] * 2
+    assert [site.import_order(number)["duplicates"] for number in (1, 2)] == [1, 1]
+
+
+def check_exports_with_an_erasure(upgraded):
+    workdir = upgraded.data.parent
+    for name in "export.ndjson", "short-export.ndjson":
+        upgraded.offline("check", name, "--vkey", "vkey.txt", check=0)
+    *start, consistency, erasure, last = (workdir / "short-export.ndjson").read_bytes().splitlines(keepends=True)
+    assert b"consistency_proof" in consistency and b"tallyman.erasures" in erasure
+    (workdir / "short-export.ndjson").write_bytes(b"".join([*start, last]))
+    upgraded.offline("check", "short-export.ndjson", "--vkey", "vkey.txt", check=3)
+
+
 def check_history_continues(server):
     proof = server.cli("head", "--checkpoint", "--since", "checkpoint.txt", check=0).stdout
     (server.data.parent / "later.txt").write_text(proof)

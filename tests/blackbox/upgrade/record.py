@@ -31,7 +31,7 @@ from site_0_2_0 import bucket_options
 from site_0_3_0 import PERIOD
 from site_0_8_0 import PROXIES, append_orders, run_setup
 from site_0_11_0 import ACCOUNTS
-from site_0_12_0 import Site
+from site_0_13_0 import BACKUP, GOAL, REFUNDS, Site
 from upgrade_support import send
 from visit_checks import EAGER
 from waiting import HANG_SECONDS
@@ -81,6 +81,7 @@ saved-report run shop trend --format csv
 saved-report run shop funnel --format csv
 saved-report run shop retention --format csv
 saved-report run shop accounts --format csv
+saved-report run shop goal --format csv
 saved-report run shop traffic --table pages --format spreadsheet
 schema shop
 query shop "select event, distinct_id from events order by event_id"
@@ -96,6 +97,9 @@ event show shop {{corrected}}
 event show shop {{deleted}}
 event show shop 00000000-0000-0000-0000-000000000000
 mutation list shop
+import list shop
+import list shop --json
+import undo shop 1
 rejected shop
 quarantine list shop
 person find shop ann
@@ -205,7 +209,7 @@ def write_visits(site, stored):
     site.correct(stored["corrected"], {"event": "signup", "distinct_id": "dora", "properties": {"plan": "free"},
                                        "timestamp": "2026-01-06T12:00:00Z"})
     site.delete(stored["deleted"])
-    exclusions = {"hosts": ["localhost"], "paths": {"starts_with": "/admin"}}
+    exclusions = {"hosts": ["localhost"], "paths": {"starts_with": "/admin"}, "countries": ["AQ"]}
     site.server.cli("project", "set", "shop", "--exclude", json.dumps(exclusions), check=0)
 
 
@@ -217,6 +221,7 @@ def write_reports(site):
         measure = ["--measure", "persons"] if name == "trend" else []
         site.server.cli("saved-report", "save", "shop", name, name, "--request", json.dumps(PERIOD | request), *measure,
                         check=0)
+    site.server.cli("saved-report", "save", "shop", "goal", "traffic", "--request", json.dumps(GOAL), check=0)
 
 
 def write_accounts(site):
@@ -227,11 +232,28 @@ def write_accounts(site):
 
 
 def write_daily_ids(site):
-    """Lena claims her browser's daily ID. Two users sign in with the other one, which detaches it."""
+    """Lena claims her browser's daily ID. Two users sign in with the other one, and the first claim stays."""
     for browser, users in {"Home/1": ["lena"], "Office/1": ["milo", "nora"]}.items():
         site.send_from_script(browser, 0)
         for minute, user in enumerate(users, 1):
             site.sign_in(browser, minute, user)
+
+
+def write_imports(site):
+    site.import_order(1)
+    for name in REFUNDS:
+        site.import_refund(name)
+    site.server.settle()
+    site.undo("undone")
+
+
+def write_project_to_delete(server):
+    server.cli("project", "create", "closed", *DESTINATION, check=0)
+    succeed(server, "POST", "/api/v1/projects/closed/events",
+            {"source": "web", "events": [{"event": "farewell", "distinct_id": "pia"}]})
+    receipt = write_file(server, "closed", "farewell.txt", b"farewell")
+    server.cli("artifact", receipt["object_id"], "--wait", str(HANG_SECONDS), check=0)
+    return receipt
 
 
 def write_exports(server, directory):
@@ -321,7 +343,8 @@ def write_data(directory, proxy, minio):
         write_reports(site)
         write_accounts(site)
         write_daily_ids(site)
-        site.import_order(1)
+        write_imports(site)
+        stored["closed_file"] = write_project_to_delete(server)
         write_visits(site, stored)
         write_finished_work(server, stored)
         server.settle("shop")
@@ -332,11 +355,13 @@ def write_data(directory, proxy, minio):
     with running(directory, flags=proxy.flags, env=EAGER) as server:
         site = Site(server, stored).open()
         site.import_order(2)
+        site.undo("undoing", check=1)
+        server.cli("project", "delete", "closed", "--yes", "--wait", "1", check=1)
         write_pending_work(site, stored)
         stored["limited_webhook"] = write_limited_webhook(site)
         stored["deleted_file"] = write_deleted_file(server)
         stored["waiting_file"] = write_file(server, "films", "trailer.txt", b"trailer")
-        server.cli("backup", "backup", "--keep", "2", check=0)
+        server.cli("backup", BACKUP, "--keep", "2", check=0)
         server.cli("backup", *options, check=0)
         for table in "sessions_v1", "visits_v1":
             assert site.table(f"SELECT count() > 0 FROM tallyman.{table} WHERE project = 'shop'") == ["1"], table

@@ -26,11 +26,11 @@ def partial_uploads(directory):
             if path.is_file() and 1 << 16 <= path.stat().st_size < len(put.LARGE)]
 
 
-def interrupt(directory, name):
+def interrupt(directory, words):
     """Kills the command at its 12th write to the socket, which is within its first large file."""
     before = len(partial_uploads(directory))
     killer = ["strace", "-o", "/dev/null", "-e", "inject=sendto:signal=KILL:when=12"]
-    assert put.run(directory, *put.COMMANDS[name], wrapper=killer, piped=put.PIPED).returncode != 0
+    assert put.run(directory, *words, wrapper=killer, piped=put.PIPED).returncode != 0
     wait_for(lambda: len(partial_uploads(directory)) == before + 1, "a partial upload")
 
 
@@ -43,15 +43,19 @@ def main():
         (directory / "destination").mkdir()
         write(directory / "scans", put.FOLDER)
         write(directory / "reels", put.UNFINISHED_FOLDER)
-        write(directory, {"named.bin": put.NAMED})
+        write(directory, {"named.bin": put.NAMED, "linked.txt": put.LINKED})
+        write(directory / "takes", {"1-large": put.AGAIN, "3-excluded.tmp": b"excluded"})
+        (directory / "takes/2-link").symlink_to("../linked.txt")
         with running(directory, flags=["--engine", "off"]) as server:
             server.cli("project", "create", "films", *DESTINATION, check=0)
             assert put.run(directory, *put.COMMANDS["folder"], "--verified").returncode == 0
+            assert put.run(directory, *put.TAKES, "--verified").returncode == 0
             for command in "unfinished", "named", "piped":
-                interrupt(directory, command)
+                interrupt(directory, put.COMMANDS[command])
+            interrupt(directory, [*put.TAKES, "--again"])
         content = subprocess.check_output(
             ["tar", "-c", "--sort=name", "--exclude=*.sock", "--owner=0", "--group=0", "--numeric-owner",
-             "data", "destination", "state", "scans", "reels", "named.bin"], cwd=directory)
+             "data", "destination", "state", "scans", "reels", "takes", "named.bin", "linked.txt"], cwd=directory)
         assert_portable(content, directory)
     archive.write_bytes(lzma.compress(content))
 

@@ -14,6 +14,9 @@ LARGE = b"0123456789abcdef" * (3 << 16)
 # Each command but the first is killed in the middle of a large file.
 UNFINISHED_FOLDER = {"1-sent": b"sent", "2-large": LARGE + b"folder", "3-waiting": LARGE + b"waiting"}
 NAMED, PIPED = LARGE + b"named", LARGE + b"piped"
+# Since 0.13.0: a folder that was sent once, and whose `--again` is killed. It also has a link and an excluded file.
+AGAIN, LINKED = LARGE + b"again", b"linked"
+TAKES = ["put", "films", "takes", "--follow-links", "--exclude", "*.tmp"]
 COMMANDS = {"folder": ["put", "films", "scans", "--meta", "shelf=7"], "unfinished": ["put", "films", "reels"],
             "named": ["put", "films", "named.bin"], "piped": ["put", "films", "-", "--filename", "piped.bin"]}
 

@@ -18,13 +18,6 @@ def upgraded(workdir, proxy, request):
     yield from support.released_server("0.12.0", workdir, request.param, proxy.flags)
 
 
-def check_imported_orders(site):
-    """The release delivered the first order, and left the second in the queue."""
-    assert site.table("SELECT JSONExtractString(properties, 'note'), JSONExtractRaw(raw, 'properties') "
-                      "FROM tallyman.events_v2 FINAL WHERE event = 'order'") == ["Zoë 雪\t{}"] * 2
-    assert [site.import_order(number)["duplicates"] for number in (1, 2)] == [1, 1]
-
-
 def check_daily_ids(site):
     assert [len(site.find(user)["distinct_ids"]) for user in ("lena", "milo", "nora")] == [2, 1, 1]
 
@@ -38,7 +31,7 @@ def test_released_data_is_whole_and_unfinished_work_resumes(upgraded):
         shutil.rmtree(upgraded.data / "offsite/copy")  # it keeps erased data until the next backup to the bucket
     checks.check_work_finishes(site, RELEASED)
     checks.check_the_visits_lack_the_erased_user(site, RELEASED)
-    check_imported_orders(site)
+    checks.check_imported_orders(site)
     check_daily_ids(site)
     checks.check_the_deleted_file_stays_deleted(upgraded, RELEASED)
     checks.check_history_continues(upgraded)
@@ -53,13 +46,8 @@ def test_the_backups_in_the_bucket_restore_whole_and_continue(upgraded, minio, b
 
 
 @pytest.mark.parametrize("upgraded", ["data"], indirect=True)
-def test_released_exports_of_the_history_verify_with_their_erasure(upgraded, workdir):
-    for name in "export.ndjson", "short-export.ndjson":
-        upgraded.offline("check", name, "--vkey", "vkey.txt", check=0)
-    *start, consistency, erasure, last = (workdir / "short-export.ndjson").read_bytes().splitlines(keepends=True)
-    assert b"consistency_proof" in consistency and b"tallyman.erasures" in erasure
-    (workdir / "short-export.ndjson").write_bytes(b"".join([*start, last]))
-    upgraded.offline("check", "short-export.ndjson", "--vkey", "vkey.txt", check=3)
+def test_released_exports_of_the_history_verify_with_their_erasure(upgraded):
+    checks.check_exports_with_an_erasure(upgraded)
 
 
 @pytest.mark.parametrize("name", PROXIES)

@@ -11,7 +11,7 @@ import interface
 import piped_output
 import upgrade_support as support
 from conftest import ROOT
-from site_0_12_0 import Site
+from site_0_13_0 import Site
 from upgrade_support import assert_contains
 
 RELEASED = support.recording("interface")

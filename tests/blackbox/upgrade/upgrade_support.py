@@ -44,7 +44,8 @@ def unpack(release, directory):
     """The fixture must not age: its partial upload would expire, and its last backup would become stale."""
     archive = FIXTURES / f"{release}.tar.xz"
     subprocess.run(["tar", "-xf", archive, "-C", directory, "--touch", "--no-same-owner"], check=True)
-    for path in pathlib.Path(directory).glob("data/last-*-backup"):
+    data = pathlib.Path(directory) / "data"
+    for path in [*data.glob("last-*-backup"), *data.glob("backups/*")]:
         path.write_text(re.sub(r'(?<="started_ms":)\d+', str(int(time.time() * 1000)), path.read_text()))
 
 
