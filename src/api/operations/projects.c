@@ -195,7 +195,9 @@ static int visit_deleted_project(void *ctx, struct sqlite3_stmt *row, struct err
     const struct stored_project_reader *reader = ctx;
     struct project p = {.id = sqlite3_column_int64(row, 0),
                         .created_ms = sqlite3_column_int64(row, 1),
-                        .artifacts = {db_column(row, 2), db_column(row, 3), db_column(row, 4)}};
+                        .artifacts = {.sink = db_column(row, 2),
+                                      .directory = db_column(row, 3),
+                                      .settings = db_column(row, 4)}};
 
     (void)snprintf(p.name, sizeof p.name, "%s", call_input(reader->call, "id")->text.ptr);
     memcpy(p.title, p.name, sizeof p.name);
