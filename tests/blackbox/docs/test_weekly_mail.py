@@ -30,7 +30,8 @@ def test_the_digest_has_the_last_whole_week_and_the_alert_only_a_bad_day(make_se
         return [event("signup", f"{day}-{n}", f"{day}T06:00:00") for n in range(count)]
 
     def post(events):
-        return f"""tallyman project show patisserie --json | jq '{{api_key: .capture_token, batch: {json.dumps(events)}}}' |
+        return f"""tallyman project show patisserie --json |
+  jq '{{api_key: .capture_token, batch: {json.dumps(events)}}}' |
   curl -fsS -d @- http://127.0.0.1:8080/batch && tallyman wait"""
 
     edges = f"{before}T23:59:59", f"{monday}T00:00:00", f"{sunday}T23:59:59", f"{after}T00:00:00"
