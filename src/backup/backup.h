@@ -278,14 +278,17 @@ bool backup_lineage_needs(const char *tree, const char *data, const char *name);
 /* ---- backup_verify.c: each returns ERR_CORRUPT for the first violation ---- */
 /* Whether this failure to read a backup's file means that it is lost, as on a bad sector. */
 bool backup_is_damage(int r, const struct err *e);
-/* Whether a backup can do without this file: it is an upload or one of its records. */
+/* Whether the file is in one of the engine's parts. A server finds a part that lacks a file. */
+bool backup_is_of_part(const char *path);
+/* Whether a backup can do without this file: it is of a part, an upload or an upload's record. */
 bool backup_is_dispensable(const char *path);
 /* Verifies the files and contents of a backup (number 0: the latest) and fills *about. */
 int backup_verify(const char *dir, uint64_t number, struct backup_about *about,
                   struct err *e) MUST_CHECK;
 int backup_verify_file(const char *tree, const struct backup_entry *entry,
                        struct err *e) MUST_CHECK;
-/* Runs backup_prove and requires the history to end at the listed position. */
+/* Runs backup_prove and requires the history to end at the listed position. Files and parts may be
+ * lost only if `listed` says so. */
 int backup_verify_contents(const char *data, const struct backup_about *listed, const char *verb,
                            struct err *e) MUST_CHECK;
 
@@ -393,7 +396,8 @@ struct restore_result {
     uint64_t files, bytes;
     int64_t pending_mutations;
     uint64_t damaged;          /* uploads and their records that were not restored */
-    struct buf damaged_paths;  /* the first of them, with their NULs; the caller frees it */
+    uint64_t damaged_of_parts; /* files of the engine's parts, likewise */
+    struct buf damaged_paths;  /* the first of both, with their NULs; the caller frees it */
     struct backup_entry fatal; /* the damaged file that ended the restore; its path may be "" */
     uint64_t newest; /* the later backup at the same place that decisions were taken from, or 0 */
     bool newest_is_intact;
@@ -408,9 +412,9 @@ struct restore_result {
 };
 /* Makes `data` of a backup (number 0: the latest), paused. ERR_USAGE: data exists, or lies in the
  * backup, or the backup is from after undo_from_ms. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged
- * backup, apart from uploads; e->text names the file, and `data` is missing or empty again if it
- * was so before. After another failure the restore may be repeated; until it has ended no server
- * takes the directory. */
+ * backup, apart from uploads and parts; e->text names the file, and `data` is missing or empty
+ * again if it was so before. After another failure the restore may be repeated; until it has ended
+ * no server takes the directory. */
 int restore_run(const char *dir, uint64_t number, const char *data,
                 const struct restore_options *options, struct restore_result *out,
                 struct err *e) MUST_CHECK;

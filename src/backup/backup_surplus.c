@@ -11,7 +11,7 @@
 #include "backup/backup.h"
 #include "backup/data_loss.h"
 
-enum condition : unsigned char { UNUSABLE, LACKS_EVENTS, LACKS_FILES, INTACT };
+enum condition : unsigned char { UNUSABLE, LACKS_EVENTS, LACKS_PARTS, LACKS_FILES, INTACT };
 
 struct inspection {
     char tree[BACKUP_FULL_MAX];
@@ -25,8 +25,9 @@ static int inspect_entry(void *ctx, const struct backup_entry *entry, struct err
     if (!backup_is_dispensable(entry->path)) {
         return backup_verify_file(x->tree, entry, e);
     }
-    if (x->condition == INTACT && backup_verify_file(x->tree, entry, e) != 0) {
-        x->condition = LACKS_FILES;
+    const enum condition without = backup_is_of_part(entry->path) ? LACKS_PARTS : LACKS_FILES;
+    if (x->condition > without && backup_verify_file(x->tree, entry, e) != 0) {
+        x->condition = without;
     }
     return 0;
 }

@@ -13,10 +13,10 @@
  * one left could otherwise stay between the files of the second.
  *
  * Before anything is made, the list is proven by its own hash and every file is there with its
- * size; the bytes are compared while they are copied, so that each is read once. Only uploads
- * and their records may be damaged: those are left out and named. After other damage, the copies
- * of a directory's files are removed again. Those of a bucket's stay, because nothing else can read
- * them from there. Answers: all errors. */
+ * size; the bytes are compared while they are copied, so that each is read once. Only uploads,
+ * their records and the files of the engine's parts may be damaged: those are left out and named.
+ * After other damage, the copies of a directory's files are removed again. Those of a bucket's
+ * stay, because nothing else can read them from there. Answers: all errors. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -357,7 +357,11 @@ static int leave_out(struct restore *t, const struct backup_entry *entry, const 
                      struct err *e)
 {
     int r = os_unlink(path);
-    t->out->damaged++;
+    if (backup_is_of_part(entry->path)) {
+        t->out->damaged_of_parts++;
+    } else {
+        t->out->damaged++;
+    }
     if (t->out->damaged_paths.len < DAMAGED_PATHS_BYTES) {
         buf_put(&t->out->damaged_paths, entry->path, strlen(entry->path) + 1);
     }
@@ -529,6 +533,9 @@ static int run(struct restore *t, const struct restore_options *options, struct 
     if (r == 0 && options->verify) {
         struct backup_about expected = t->out->about;
         expected.file_violations += t->out->damaged;
+        if (t->out->damaged_of_parts > 0) {
+            (void)snprintf(expected.engine, sizeof expected.engine, "left_out");
+        }
         r = backup_verify_contents(t->data, &expected, "restore", e);
     }
     if (r == 0) {

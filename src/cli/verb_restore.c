@@ -28,7 +28,7 @@ static bool lacks_engine(const struct restore_result *t)
 static bool is_incomplete(const struct restore_result *t)
 {
     return lacks_decisions(t) || t->inherits_review || lacks_engine(t) ||
-           t->about.file_violations > 0 || t->damaged > 0;
+           t->about.file_violations > 0 || t->damaged > 0 || t->damaged_of_parts > 0;
 }
 
 /* The path after `path`, or the first. nullptr follows the last. */
@@ -173,6 +173,14 @@ static void report_incomplete(const struct restore_result *t, const char *data)
             "`tallyman artifact delete ID` and send it again",
             (unsigned long long)t->damaged, data);
     }
+    if (t->damaged_of_parts > 0) {
+        output_error(VERB,
+                     "damaged files of the engine that were not restored: %llu. Start the server. "
+                     "If `tallyman status` lists engine_events_lost, try your other backups with "
+                     "`tallyman engine recover BACKUP --number N`. If none has those events, "
+                     "`tallyman engine accept-loss` gives them up and keeps all others",
+                     (unsigned long long)t->damaged_of_parts);
+    }
     if (t->inherits_review) {
         output_error(VERB,
                      "incomplete: this backup or the newest was made after an incomplete restore, "
@@ -286,10 +294,10 @@ int verb_restore(int argc, char **argv)
             "and settings that differ there, and the commands that resume everything.\n"
             "It leaves the disk reserve of a server that runs next to DIR or on TALLYMAN_DATA.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
-            "Exits with 3 if a database, the history or the events of the backup are damaged.\n"
-            "Exits with 4 if DIR is usable but incomplete: uploads are damaged, the backup left\n"
-            "out the engine's data, or later erasures, deletions and revocations could not be\n"
-            "carried forward, by this restore or by an unreviewed earlier one.\n",
+            "Exits with 3 if a database, a table's definition or the history is damaged.\n"
+            "Exits with 4 if DIR is usable but incomplete: uploads or events are damaged, the\n"
+            "backup left out the engine's data, or later erasures, deletions and revocations\n"
+            "could not be carried forward, by this restore or by an unreviewed earlier one.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
