@@ -180,6 +180,8 @@ int verb_resume(int argc, char **argv)
             "Each goes to the server it began with, unless --data or --url names where that\n"
             "server is now. Prints one receipt per line. Exit code 0: all are accepted; 1: one is\n"
             "not, the reason is on standard error.\n"
+            "A folder's file that was deleted on the server gets no receipt and is not sent;\n"
+            "it makes the exit code 1 only if the put had --verified.\n"
             "A file that has changed or whose partial upload has expired is sent from the\n"
             "beginning.\n",
         ARG_OPTIONS(options),
