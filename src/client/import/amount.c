@@ -152,17 +152,18 @@ static char take_dash_for_cents(struct slice *after)
     struct slice rest = *after;
     const char mark = take(&rest, SLICE(",")) ? ',' : take(&rest, SLICE(".")) ? '.' : '\0';
 
-    if (mark == '\0' || !(take(&rest, SLICE("--")) || take_minus(&rest))) {
+    if (mark == '\0' ||
+        !(take(&rest, SLICE("--")) || take(&rest, SLICE("\u2014")) || take_minus(&rest))) {
         return '\0';
     }
     *after = rest;
     return mark;
 }
 
-/* Whether the text ends with the point of $.50, and not with that of Rs.50. */
-static bool ends_in_decimal_point(struct slice before)
+/* Whether the text ends with the mark of $.50 or ,50, and not with the point of Rs.50. */
+static bool ends_in_decimal_mark(struct slice before)
 {
-    return before.len > 0 && before.ptr[before.len - 1] == '.' &&
+    return before.len > 0 && has(SLICE(".,"), before.ptr[before.len - 1]) &&
            (before.len == 1 || !ascii_alnum_or(before.ptr[before.len - 2], ""));
 }
 
@@ -229,7 +230,7 @@ bool import_amount_read(struct slice cell, struct import_amount *out)
     while (end > start && (cell.ptr[end - 1] < '0' || cell.ptr[end - 1] > '9')) {
         end--;
     }
-    start -= start < end && ends_in_decimal_point(slice_of(cell.ptr, start));
+    start -= start < end && ends_in_decimal_mark(slice_of(cell.ptr, start));
     struct slice after = slice_from(cell, end);
     const char stated_mark = take_dash_for_cents(&after);
 

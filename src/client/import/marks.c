@@ -14,6 +14,7 @@ struct reader {
 
 static void add_currency(struct import_numbers *n, struct slice sign)
 {
+    sign.len -= sign.len > 0 && sign.ptr[sign.len - 1] == '.'; /* kr. is kr */
     bool is_other = n->currency[0] != '\0' && !slice_eq(sign, slice_cstr(n->currency));
 
     if (sign.len > 0 && (n->currency[0] == '\0' || is_other)) {
