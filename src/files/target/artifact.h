@@ -77,6 +77,9 @@ struct artifact_job {
     void *ctx;
 };
 
+/* For lost or damaged local bytes. local_copy_is_lost knows the stored text by "the original". */
+#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry ID; or: park give-up ID"
+
 enum artifact_outcome {
     ARTIFACT_SENT,     /* send: all files are there, durably as far as the destination can tell */
     ARTIFACT_VERIFIED, /* and their sizes and digests were read back from it and are ours */

@@ -26,8 +26,6 @@
 #define NUMBERS_BYTES 64
 #define NOT_EXPECTED  417
 
-#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry ID; or: park give-up ID"
-
 struct put {
     struct bulk reader;
     struct archive *a;

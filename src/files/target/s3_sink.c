@@ -130,9 +130,10 @@ static void report_failure(const struct artifact_job *job, int code, const struc
                    maybe_sandbox ? "; if it is running, check the setting delivery_s3_port" : "");
     if (code == ERR_CONFLICT || code == ERR_CORRUPT) {
         out->outcome = ARTIFACT_PARKED;
-        (void)snprintf(out->way_out, sizeof out->way_out, "%s, then: tallyman park retry ID",
-                       code == ERR_CONFLICT ? "move the other object away"
-                                            : "put the original bytes back");
+        (void)snprintf(out->way_out, sizeof out->way_out, "%s",
+                       code == ERR_CONFLICT
+                           ? "move the other object away, then: tallyman park retry ID"
+                           : WAY_OUT_LOCAL);
     } else {
         out->outcome = code == ERR_REFUSED ? ARTIFACT_STOPPED : ARTIFACT_RETRY;
         out->scope = code == ERR_IO && out->wait_ms == 0 ? ARTIFACT_THIS : ARTIFACT_PLACE;
