@@ -2,7 +2,10 @@
  *
  * The index says only what once happened. So a verified file is looked for at the project's current
  * destination, unless it was verified there within the age that the sender allows. Only the
- * project's own files cause a lookup. */
+ * project's own files cause a lookup.
+ *
+ * With consumers_remove, a missing file counts as collected, unless it is unconfirmed (recheck.h).
+ * So only a directory is asked then, whose disk may be absent or new. */
 #include <stdio.h>
 
 #include "files/ingest/local_copy.h"
@@ -17,17 +20,24 @@
 constexpr unsigned WAITERS_MAX = 8; /* of the threads that also answer HEAD */
 constexpr uint64_t RESENDING_NS = 5 * NS_PER_S;
 
+#define IN_DOUBT \
+    "the file has been missing there since a restore or a change of disk; send it with "
+#define OR_REVIEW ", or if consumers have it, run `tallyman sinks resume --reviewed`"
+
+struct sought {
+    struct asked_file *file;
+    bool purged;
+    uint64_t size_bytes; /* its own, also in a merged package */
+};
+
 struct checking {
     struct receipts_question *q;
     const char *data;
     struct artifact_sink settings;
     struct delivery_view view;
     struct lookup lookup;
-    struct {
-        struct asked_file *file;
-        bool purged;
-        uint64_t size_bytes;   /* its own, also in a merged package */
-    } sought[ASKED_FILES_MAX]; /* each has two files in the lookup: itself and its manifest */
+    /* Each has two files in the lookup: itself and its manifest. */
+    struct sought sought[ASKED_FILES_MAX];
 };
 static_assert(ASKED_FILES_MAX * DELIVERY_FILES_MAX <= LOOKUP_FILES_MAX);
 
@@ -86,9 +96,9 @@ static void seek(struct checking *c, struct asked_file *file)
     const struct delivery_view *view = &c->view;
     const int64_t ago_ms = (int64_t)os_clock_real_ms() - view->verified_at * 1000;
     bool is_recent = ago_ms >= 0 && (uint64_t)ago_ms <= c->q->max_age_ms;
+    bool is_excused = c->settings.consumers_remove && c->settings.directory[0] == '\0';
 
-    if (!view->unconfirmed &&
-        (c->settings.consumers_remove || (is_recent && is_at_current_destination(c)))) {
+    if (!view->unconfirmed && (is_excused || (is_recent && is_at_current_destination(c)))) {
         file->destination = "present";
         return;
     }
@@ -152,9 +162,38 @@ static void resend(struct checking *c, struct asked_file *file, uint64_t until_n
                            : "the file is missing there, and the server cannot send it again yet";
 }
 
-static void look_up(struct checking *c)
+/* `look` began after the lookup, so it has the marks of any new disk that was not reported. */
+static int judge_missing(struct checking *c, struct delivery_look *look,
+                         const struct sought *sought, bool on_new_disk, uint64_t until_ns,
+                         struct err *e)
+{
+    struct asked_file *file = sought->file;
+    const bool has_copy =
+        !sought->purged && local_copy_exists(c->data, file->id, sought->size_bytes);
+
+    if (!c->settings.consumers_remove && has_copy) {
+        resend(c, file, until_ns);
+        return 0;
+    }
+    if (!c->settings.consumers_remove) {
+        file->state = ASKED_ABSENT;
+        return 0;
+    }
+    int r = delivery_look_at(look, slice_cstr(file->id), &c->view, e);
+    if (r == 0 && !on_new_disk && !(c->view.known && c->view.unconfirmed)) {
+        file->destination = "present";
+    } else if (r == 0) { /* only the operator knows if the consumers have it */
+        file->destination = "unknown";
+        file->message = has_copy ? IN_DOUBT "`tallyman park retry --all --kept`" OR_REVIEW
+                                 : IN_DOUBT "`tallyman put --again`" OR_REVIEW;
+    }
+    return r;
+}
+
+static int look_up(struct checking *c, struct err *e)
 {
     struct artifact *a = c->q->op.a;
+    struct delivery_look *look = nullptr;
 
     (void)err_set(&c->lookup.why, ERR_NOT_READY, "other senders are being answered first");
     if (atomic_fetch_add(&a->lookup_waiters, 1) < WAITERS_MAX) {
@@ -162,7 +201,8 @@ static void look_up(struct checking *c)
     }
     atomic_fetch_sub(&a->lookup_waiters, 1);
     const uint64_t until_ns = os_clock_mono_ns() + RESENDING_NS;
-    for (size_t i = 0; i < c->lookup.count / DELIVERY_FILES_MAX; i++) {
+    int r = c->settings.consumers_remove ? delivery_look_open(c->data, &look, e) : 0;
+    for (size_t i = 0; r == 0 && i < c->lookup.count / DELIVERY_FILES_MAX; i++) {
         const struct lookup_file *pair = &c->lookup.files[i * DELIVERY_FILES_MAX];
         /* A restore finds a file only through its manifest. */
         const enum lookup_result result = pair[pair[0].result == LOOKUP_PRESENT].result;
@@ -170,20 +210,15 @@ static void look_up(struct checking *c)
 
         if (result == LOOKUP_PRESENT) {
             file->destination = "present";
-        } else if (result != LOOKUP_MISSING) {
+        } else if (result == LOOKUP_MISSING || result == LOOKUP_NEW_DISK) {
+            r = judge_missing(c, look, &c->sought[i], result == LOOKUP_NEW_DISK, until_ns, e);
+        } else {
             file->destination = result == LOOKUP_UNCHECKED ? "unchecked" : "unknown";
             file->message = c->lookup.why.text;
-        } else if (c->sought[i].purged ||
-                   !local_copy_exists(c->data, file->id, c->sought[i].size_bytes)) {
-            file->state = ASKED_ABSENT;
-        } else if (c->settings.consumers_remove) { /* only the operator knows if they have it */
-            file->destination = "unknown";
-            file->message = "the file has been missing there since a restore or a change of disk; "
-                            "the server's status has the remedy";
-        } else {
-            resend(c, file, until_ns);
         }
     }
+    delivery_look_close(look);
+    return r;
 }
 
 int receipts_check_deliveries(struct receipts_question *q, struct err *e)
@@ -209,8 +244,5 @@ int receipts_check_deliveries(struct receipts_question *q, struct err *e)
         r = file->state == ASKED_ACCEPTED ? check_file(c, look, file, e) : 0;
     }
     delivery_look_close(look);
-    if (r == 0 && c->lookup.count > 0) {
-        look_up(c);
-    }
-    return r;
+    return r == 0 && c->lookup.count > 0 ? look_up(c, e) : r;
 }

@@ -21,8 +21,9 @@ constexpr uint64_t LOOKUP_WORK_MS = 10'000;
 enum lookup_result : char {
     LOOKUP_UNCHECKED = '?', /* there was no time for it; ask again */
     LOOKUP_PRESENT = 'p',
-    LOOKUP_MISSING = 'm', /* the destination has responded, and has no such file of that size */
-    LOOKUP_FAILED = 'f'   /* the destination cannot be asked */
+    LOOKUP_MISSING = 'm',  /* the destination has responded, and has no such file of that size */
+    LOOKUP_NEW_DISK = 'n', /* missing from a replaced disk, whose packages are not marked yet */
+    LOOKUP_FAILED = 'f'    /* the destination cannot be asked */
 };
 
 struct lookup_file {

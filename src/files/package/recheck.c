@@ -13,13 +13,18 @@
 #include "store/sql.h"
 #include "store/verify/verify_internal.h"
 
-#define TO_CHECK                                          \
+#define DELIVERED                                         \
     " FROM deliveries d JOIN packages USING (package_id)" \
-    " WHERE d.state = 'verified' AND sink = 'directory' AND purged_at IS NULL"
-#define MARK(condition)                                           \
-    "UPDATE deliveries SET next_attempt_ms = " INDEX_RESTORED_DUE \
-    " WHERE next_attempt_ms <> " INDEX_CHECK_REQUESTED            \
-    " AND package_id IN (SELECT package_id" TO_CHECK condition ")"
+    " WHERE d.state = 'verified' AND sink = 'directory'"
+#define HAS_COPY " AND purged_at IS NULL"
+#define MARK(state, condition)                         \
+    "UPDATE deliveries SET next_attempt_ms = " state   \
+    " WHERE next_attempt_ms <> " INDEX_CHECK_REQUESTED \
+    " AND package_id IN (SELECT package_id" DELIVERED condition ")"
+#define MARK_COPIES(condition) MARK(INDEX_RESTORED_DUE, HAS_COPY condition)
+#define MARK_PURGED(condition) MARK(INDEX_RESTORED_UNCONFIRMED, " AND purged_at NOT NULL" condition)
+#define IN_DIRECTORY \
+    " AND rtrim(iif(json_valid(plan), plan ->> 'directory', ''), '/') = rtrim(?1, '/')"
 #define UNCONFIRMED                                              \
     "SELECT package_id FROM deliveries WHERE state = 'verified'" \
     " AND next_attempt_ms = " INDEX_RESTORED_UNCONFIRMED
@@ -33,16 +38,19 @@ int recheck_request(const char *data, int64_t *files, struct err *e)
     char path[OS_PATH_BYTES];
     struct sqlite3 *db = NULL;
     struct err ignored;
+    int64_t any = 0;
 
     *files = 0;
     if (os_is_missing(data, DELIVERY_FILE)) {
         return 0; /* a rebuilt index sends every local copy again */
     }
-    bool counted = path_join(path, data, DELIVERY_FILE, &ignored) == 0 &&
-                   verify_open_read_only(path, DELIVERY_FILE, &db, &ignored) == 0 &&
-                   db_number(db, "SELECT sum(member_count)" TO_CHECK, 0, files, &ignored) == 0;
+    bool counted =
+        path_join(path, data, DELIVERY_FILE, &ignored) == 0 &&
+        verify_open_read_only(path, DELIVERY_FILE, &db, &ignored) == 0 &&
+        db_number(db, "SELECT sum(member_count)" DELIVERED HAS_COPY, 0, files, &ignored) == 0 &&
+        db_number(db, "SELECT EXISTS (SELECT 1" DELIVERED ")", 0, &any, &ignored) == 0;
     sqlite3_close(db);
-    return counted && *files == 0 ? 0 : request_put(data, &restored, e);
+    return counted && any == 0 ? 0 : request_put(data, &restored, e);
 }
 
 int recheck_request_review(const char *data, struct err *e)
@@ -106,17 +114,17 @@ int recheck_begin(struct delivery_index *ix, const char *data, struct err *e)
     if (!request_waits(data, &restored)) {
         return 0;
     }
-    return db_exec(ix->db, MARK(""), e);
+    return db_exec(ix->db, MARK_PURGED("") ";" MARK_COPIES(""), e);
 }
 
 int recheck_directory(struct delivery_index *ix, const char *directory, int64_t *packages,
                       struct err *e)
 {
-    static const char mark[] =
-        MARK(" AND rtrim(iif(json_valid(plan), plan ->> 'directory', ''), '/') = rtrim(?1, '/')");
+    const struct slice path = slice_cstr(directory);
     int r = delivery_index_begin(ix, e);
 
-    r = r != 0 ? r : sql_run(ix->db, mark, SQL_ARGS(SQL_TEXT(slice_cstr(directory))), e);
+    r = r != 0 ? r : sql_run(ix->db, MARK_PURGED(IN_DIRECTORY), SQL_ARGS(SQL_TEXT(path)), e);
+    r = r != 0 ? r : sql_run(ix->db, MARK_COPIES(IN_DIRECTORY), SQL_ARGS(SQL_TEXT(path)), e);
     *packages = r == 0 ? sqlite3_changes64(ix->db) : 0;
     return delivery_index_end(ix, r, e);
 }
@@ -141,7 +149,8 @@ int recheck_review(struct delivery_index *ix, int64_t now_ms, struct err *e)
                                    " AND package_id IN (" UNCONFIRMED ")";
     static const char unmark[] =
         "UPDATE deliveries SET next_attempt_ms = 0 WHERE package_id IN (SELECT package_id"
-        " FROM packages WHERE " WAS_MISSING " AND package_id IN (" UNCONFIRMED "))";
+        " FROM packages WHERE (" WAS_MISSING " OR purged_at NOT NULL)"
+        " AND package_id IN (" UNCONFIRMED "))";
     int r = delivery_index_begin(ix, e);
 
     r = r != 0 ? r : sql_run(ix->db, make_due, SQL_ARGS(SQL_INT(now_ms)), e);

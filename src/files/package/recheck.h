@@ -3,7 +3,8 @@
  * replacement of the directory's disk.
  *
  * The delivery process owns the index, so others leave it a request. A package that fails the check
- * keeps its local copy until it passes, is sent again, or the operator has reviewed it. */
+ * keeps its local copy until it passes, is sent again, or the operator has reviewed it. One without
+ * a local copy is not checked, and is unconfirmed until that review. */
 #ifndef FILES_PACKAGE_RECHECK_H
 #define FILES_PACKAGE_RECHECK_H
 
@@ -27,13 +28,14 @@ int recheck_resend(struct delivery_index *ix, const char *data, const char *obje
                    int64_t now_ms, struct err *e) MUST_CHECK;
 /* Marks the packages if the check was requested. Call it before any purge starts. */
 int recheck_begin(struct delivery_index *ix, const char *data, struct err *e) MUST_CHECK;
-/* Durably marks the packages that were delivered to this directory, and counts them. */
+/* Durably marks the packages that were delivered to this directory, and counts those to check. */
 int recheck_directory(struct delivery_index *ix, const char *directory, int64_t *packages,
                       struct err *e) MUST_CHECK;
 /* Records a failed check, which is repeated at due_ms. */
 int recheck_postpone(struct delivery_index *ix, const char *package_id, int64_t due_ms,
                      int64_t now_ms, const char *cause, struct err *e) MUST_CHECK;
-/* Returns the packages that were found missing to their ordinary retention. */
+/* Returns the packages that were found missing to their ordinary retention, and confirms those
+ * without a local copy. */
 int recheck_review(struct delivery_index *ix, int64_t now_ms, struct err *e) MUST_CHECK;
 
 #endif

@@ -92,6 +92,13 @@ static bool directory_is_there(const struct artifact_job *job)
            known_disk_check(job->data, job->place) == DISK_PRESENT;
 }
 
+static bool is_on_new_disk(const struct artifact_job *job)
+{
+    struct disk_sighting disk;
+
+    return known_disk_sight(job->data, job->place, &disk) == DISK_PRESENT && disk.replaced;
+}
+
 static void check_directory(struct search *s)
 {
     char path[KEY_SIZE + 4096];
@@ -119,6 +126,11 @@ static void check_directory(struct search *s)
         }
         fail_unchecked(s->lookup, "its directory does not exist, or is on another disk and empty; "
                                   "mount the disk, or create the directory and any file in it");
+    } else if (missing && is_on_new_disk(s->job)) {
+        for (struct lookup_file *f = s->lookup->files; f < s->lookup->files + s->lookup->count;
+             f++) {
+            f->result = f->result == LOOKUP_MISSING ? LOOKUP_NEW_DISK : f->result;
+        }
     }
 }
 

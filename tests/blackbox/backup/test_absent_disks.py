@@ -282,6 +282,43 @@ def test_a_disk_that_is_replaced_before_the_first_round_of_checks_is_noticed(wor
     assert sender.send("--verified", code=1) == {"a": "failed"} and "change of disk" in sender.message
 
 
+@pytest.mark.parametrize("has_copy", [True, False])
+@pytest.mark.parametrize("is_noticed", [True, False])
+def test_consumers_excuse_no_file_for_a_verified_put_while_its_disk_is_absent_or_new(world, has_copy, is_noticed):
+    assert world.server.stop() == 0
+    world.server.env["TALLYMAN_DELIVERY_BACKOFF_MS"] = "600000"  # only a start examines the disks
+    world.server.start()
+    old = world.mounts.image("old")
+    place = world.mounts.mount(world.workdir / "films", old)
+    world.cli("project", "create", "films", "--directory", place, "--no-require-key", "--consumers-remove",
+              *[] if has_copy else ["--retention=1s"])
+    sender = FolderSender(world, "films", world.workdir, {"a": b"first"})
+    ids = sender.send("--verified")
+    if not has_copy:
+        world.wait_purged(SimpleNamespace(id=ids["a"]))
+    collect(place)
+    assert sender.send("--verified") == ids
+    world.mounts.unmount(place)
+    assert sender.send("--verified", code=1) == {"a": "failed"} and "mount the disk" in sender.message
+    world.mounts.mount(place, old)
+    assert sender.send("--verified") == ids
+
+    world.mounts.unmount(place)
+    world.mounts.mount(place, world.mounts.image("new"))
+    (place / "new-disk").touch()
+    if is_noticed:
+        records = {path: path.read_text() for path in (world.data / "disks").iterdir()}
+        assert world.server.stop() == 0
+        world.server.start()
+        wait_for(lambda: any(path.read_text() != text for path, text in records.items()))
+    assert sender.send("--verified", code=1) == {"a": "failed"} and "change of disk" in sender.message
+    again = sender.send("--verified", "--again")
+    assert (place / again["a"] / "a").read_bytes() == b"first"
+    if is_noticed:
+        shutil.rmtree(place / again["a"])
+        assert sender.send("--verified") == again
+
+
 def test_an_absent_disk_is_not_taken_for_consumers_that_removed_everything(world):
     image = world.mounts.image("disk")
     place = world.mounts.mount(world.workdir / "films", image)

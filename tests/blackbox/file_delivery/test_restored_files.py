@@ -1,9 +1,11 @@
 """After a restore, directory destinations are checked again."""
 import shutil
+from types import SimpleNamespace
 
 import pytest
 from file_delivery import running
 from file_steps import change, delivered, problems, restore
+from folder_sender import FolderSender
 from mutation_client import delete_as_in_earlier_releases
 from waiting import wait_for
 
@@ -67,3 +69,42 @@ def test_a_file_that_consumers_may_have_removed_is_kept_until_a_review(world):
         world.wait_purged(file)
     assert (place / lost.id / "a.bin").read_bytes() == lost.content and not (place / collected.id).exists()
     assert problems(world, place) == {}
+
+
+def test_a_verified_put_fails_for_a_missing_file_until_the_operator_decides(world):
+    place = world.directory_project("--consumers-remove")
+    sender = FolderSender(world, place.name, world.workdir, {"lost": b"1", "collected": b"2", "present": b"3"})
+    ids = sender.send("--verified")
+    restore(world)
+    for name in "lost", "collected":
+        shutil.rmtree(place / ids[name])
+    world.server.start()
+    world.cli("sinks", "resume")
+    for name in "lost", "collected":
+        world.wait_kept(SimpleNamespace(id=ids[name], content=(sender.folder / name).read_bytes()), "is missing")
+    assert sender.send("--verified", code=1) == ids | {"lost": "failed", "collected": "failed"}
+
+    world.cli("park", "retry", ids["lost"])
+    wait_for((place / ids["lost"] / "lost").exists)
+    assert sender.send("--verified", code=1) == ids | {"collected": "failed"}
+    world.cli("sinks", "resume", "--reviewed")
+    wait_for(lambda: problems(world, place) == {})
+    assert sender.send("--verified") == ids and not (place / ids["collected"]).exists()
+
+
+def test_a_verified_put_doubts_a_missing_file_whose_local_copy_is_gone(world):
+    place = world.directory_project("--consumers-remove", "--retention=1s")
+    sender = FolderSender(world, place.name, world.workdir, {"missing": b"1", "present": b"2"})
+    ids = sender.send("--verified")
+    for id in ids.values():
+        world.wait_purged(SimpleNamespace(id=id))
+    shutil.rmtree(place / ids["missing"])
+    assert sender.send("--verified") == ids
+
+    restore(world)
+    world.server.start()
+    world.cli("sinks", "resume")
+    assert sender.send("--verified", code=1) == ids | {"missing": "failed"} and "--again" in sender.message
+    world.cli("sinks", "resume", "--reviewed")
+    wait_for(lambda: sender.run("put", place.name, *sender.server_options, "--verified", sender.folder).returncode == 0)
+    assert sender.send("--verified") == ids and problems(world, place) == {}
