@@ -20,6 +20,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "os/os.h"
+#include "os/shared_sync.h"
 #include "tests/lib/artifact_kit.h"
 #include "tests/lib/journal_kit.h"
 #include "tests/lib/seen_set.h"
@@ -124,6 +125,13 @@ static void check_state(struct test *t, struct model *m, const struct akit *ledg
 }
 
 /* ---- cutting ---- */
+
+/* Replaces the library's. A start after a cut runs inside the call that was cut, so it would wait
+ * for ever for that call's sync. With one thread, no sync is shared anyway. */
+int shared_sync_dir(const char *path)
+{
+    return os_sync_dir(path);
+}
 
 static uint64_t name_hash(const struct test *t)
 {
