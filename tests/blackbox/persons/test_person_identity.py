@@ -121,7 +121,7 @@ def test_every_person_id_of_a_view_works_in_the_commands(client):
     ids = {row["distinct_id"]: row["person_id"] for row in client.view("person_events")}
     assert client.find("find") == client.find(ids["find"]) == {
         "person_id": ids["find"], "version": "0", "is_identified": False, "created_at": "2020-09-13T12:26:40.000Z",
-        "properties": {}, "distinct_ids": ["find"]}
+        "properties": {}, "distinct_ids": ["find"], "display": {"name": "", "email": "", "user_id": "find"}}
     other.find(ids["find"], 404)
     other.call("erase-user", "user-erasures", 404, {"user": ids["find"], "by": "person_id"})
     client.cli("update", ids["update"], "--set", '{"a":1}', "--expected-version", "0")
