@@ -149,6 +149,9 @@ def test_old_backups_make_room_on_the_disk_of_the_data(mounts, make_server, work
     server, place = make_server("--generation-bytes", "6MiB", name="disk/data"), disk / "backups"
     client = Client(server)
     client.capture()
+    # A server's first event raises the space that backups leave free. They learn of it within a second.
+    note = server.data / "reserve/files"
+    wait_for(lambda: note.exists() and note.read_text().endswith(" 1\n"))
     for n in range(5):
         append(server, f"large{n}", 900_000)
     for _ in range(7):
