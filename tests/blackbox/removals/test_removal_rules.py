@@ -245,8 +245,9 @@ def test_removing_a_second_copy_is_no_loss_and_excuses_none(server, crash):
         server.start()
     server.cli("engine", "check", check=0)
     server.sql(f"SYSTEM START MERGES {TABLE}")
-    wait_for(lambda: visible(site) == uuids(first))
+    wait_for(lambda: server.sql("SELECT count() FROM system.mutations WHERE NOT is_done") == "0")
     check_clean(site)
+    assert visible(site) == uuids(first)
     lose_parts([server], lambda: site.deliver(users(2)))
     check_loss(site, "lacks 2")
 

@@ -6,6 +6,7 @@ import shutil
 import pytest
 from both_engines import EAGER, engines, serving
 from mutation_client import TABLE
+from real_replicas import RealReplicas
 from session_checks import STORED
 from session_site import Site, view
 from waiting import wait_for
@@ -21,6 +22,8 @@ def insert(site, name, arrived_days_ago, happened_days_ago):
         properties, context) SELECT '{site.name}', generateUUIDv4(), 1000000 + rand(),
         now64(3) - INTERVAL {arrived_days_ago} DAY, now64(6) - INTERVAL {happened_days_ago} DAY, 'capture', '{name}',
         '{name}', '{{"plan":"{name}"}}', '{{}}'""")
+    if isinstance(site.server.clickhouse, RealReplicas):
+        site.server.clickhouse.heal()  # a query may run on any replica
 
 
 def week(site, **request):
