@@ -8,7 +8,7 @@ from model_run import CANARY, Run
 from mutation_client import TABLE, Client
 from real_replicas import RealReplicas, Replica, cluster_entry, start_keeper
 from real_shards import CLUSTER, in_parallel
-from replica_replacement import drop_from_keeper, fill, lose_disk
+from replica_replacement import copy_definition, drop_from_keeper, fill, lose_disk
 from shard_site import remove_old_parts_soon, retry_now
 from stored_text import holders
 from waiting import wait_for
@@ -139,6 +139,7 @@ class ReplicaRun(Run):
         self.capture(project, user)
         self.identify(project, user)
         drop_from_keeper(shard, new)
+        copy_definition(shard, new, "tallyman.events_v2")  # `quarantine` adds a constraint
         fill(shard, new)
         remove_old_parts_soon(new)
         self.revive()

@@ -28,6 +28,13 @@ def drop_from_keeper(replicas, replica):
     other.sql(statements("SYSTEM DROP REPLICA")[0].replace("NAME", replica.name))
 
 
+def copy_definition(replicas, replica, table):
+    """For a table that the operator has changed."""
+    other = next(each for each in replicas if each is not replica)
+    replica.sql(f"CREATE DATABASE IF NOT EXISTS {table.split('.')[0]}")
+    replica.sql(other.sql(f"SHOW CREATE TABLE {table} FORMAT TSVRaw"))
+
+
 def fill(replicas, replica):
     replicas.create_tables(*replicas.ddl_options)
     replica.wait_until_writable()
